@@ -141,3 +141,14 @@ chatTest("a push in a stored chat that the first list omits delivers no older me
   await release();
   assert.deepEqual(heard, ["live"]);
 });
+
+chatTest("a message that was sent and edited before a stored start is not delivered", async (world, team) => {
+  team.fill(1);
+  await world.reload();
+  await world.stop();
+  team.edit(team.fill(3)[1], "edited");
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ isOpen: true, listens: true });
+  await release();
+  assert.deepEqual(heard, []);
+});

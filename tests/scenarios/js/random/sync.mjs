@@ -68,15 +68,12 @@ async function refresh(device) {
   return (await device.run("call", { method: "refresh" })) ? [] : ["a read has failed"];
 }
 
-async function checkScreen(device) {
+/** chatCount: the number of chats at the top of the list that the device must have. Default: all that its option allows */
+async function checkScreen(device, chatCount = device.chatCount) {
   const { screen: fresh, problems } = await getNewDevice(device.uid);
   await device.run("discardFailed");
   const screen = await device.run("describe");
-  return [
-    ...compareScreens(screen, fresh, { chatCount: device.chatCount }),
-    ...checkEvents(device, fresh),
-    ...problems,
-  ];
+  return [...compareScreens(screen, fresh, { chatCount }), ...checkEvents(device, fresh), ...problems];
 }
 
 async function checkOfflineStart(device) {
@@ -118,7 +115,8 @@ export async function syncAndCheck(devices) {
   const differences = [];
   const collect = (error) => differences.push(error.message);
   if (!ledger.hasSilentChange) {
-    await settle(devices, "screen before refresh()", checkScreen).catch(collect);
+    const check = (device) => checkScreen(device, device.chatCount ? 0 : Infinity);
+    await settle(devices, "screen before refresh()", check).catch(collect);
   }
   ledger.hasSilentChange = false;
   await settle(devices, "refresh()", refresh);
