@@ -152,3 +152,13 @@ chatTest("a message that was sent and edited before a stored start is not delive
   await release();
   assert.deepEqual(heard, []);
 });
+
+chatTest("a start through a back end with another installation's copy delivers nothing old", async (world, team) => {
+  const session = { url: "ws://test", uid: "ann", calls: ["sync"] };
+  const backend = async (name, body) => (name === "session" ? session : world.answer(name, body));
+  team.fill(1);
+  await world.reload({ backend });
+  world.installation = "second";
+  const { chat, heard } = await world.reload({ backend, listens: true });
+  assert.deepEqual([heard, textsOf(chat)], [[], ["1"]]);
+});
