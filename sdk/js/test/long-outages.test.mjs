@@ -126,3 +126,39 @@ chatTest("a reply that overtakes the first sync of a stored chat delivers no old
   await release();
   assert.deepEqual(heard, ["reply"]);
 });
+
+chatTest("a push in a stored chat that the first list omits delivers no older messages", async (world, team) => {
+  team.fill(1);
+  await world.reload();
+  await world.stop();
+  team.fill(2);
+  world.group("top").fill(1);
+  await world.pass(100);
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ listens: true, chatCount: 1 });
+  team.post("live");
+  await world.pass();
+  await release();
+  assert.deepEqual(heard, ["live"]);
+});
+
+chatTest("a message that was sent and edited before a stored start is not delivered", async (world, team) => {
+  team.fill(1);
+  await world.reload();
+  await world.stop();
+  team.edit(team.fill(3)[1], "edited");
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ isOpen: true, listens: true });
+  await release();
+  assert.deepEqual(heard, []);
+});
+
+chatTest("a start through a back end with another installation's copy delivers nothing old", async (world, team) => {
+  const session = { url: "ws://test", uid: "ann", calls: ["sync"] };
+  const backend = async (name, body) => (name === "session" ? session : world.answer(name, body));
+  team.fill(1);
+  await world.reload({ backend });
+  world.installation = "second";
+  const { chat, heard } = await world.reload({ backend, listens: true });
+  assert.deepEqual([heard, textsOf(chat)], [[], ["1"]]);
+});
