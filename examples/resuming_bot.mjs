@@ -53,7 +53,7 @@ async function answer(question) {
     save();
   }
   try {
-    // If the next run repeats this answer, the server recognizes its number, and doesn't store it again.
+    // If the next run repeats this answer with the same text and number, the server doesn't store it again.
     await bot.chat(question.channelId, question.channelType).send(text, { clientMsgNo: `re-${question.messageId}` });
   } catch (error) {
     // Only a rejection by the server is final, as when the user has blocked the bot.
