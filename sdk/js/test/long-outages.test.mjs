@@ -162,3 +162,32 @@ chatTest("a start through a back end with another installation's copy delivers n
   const { chat, heard } = await world.reload({ backend, listens: true });
   assert.deepEqual([heard, textsOf(chat)], [[], ["1"]]);
 });
+
+chatTest("a sync by id during which a login finds a new installation delivers nothing old", async (world, team) => {
+  const session = { url: "ws://test", uid: "ann", calls: ["sync"] };
+  const backend = async (name, body) => {
+    const answer = name === "session" ? session : world.answer(name, body);
+    return world.answers[name]?.(answer) ?? answer;
+  };
+  team.fill(2);
+  await world.reload({ backend });
+  world.installation = "second";
+  // The socket stays closed until the sync by id is on its way.
+  world.isOffline = true;
+  let socket;
+  class WebSocket extends world.socketClass {
+    constructor() {
+      super();
+      socket = this;
+    }
+  }
+  const { chat, heard } = await world.reload({ backend, WebSocket, listens: true });
+  team.store("before the login");
+  const release = world.hold("sync");
+  void chat.syncEntry();
+  await world.pass(0);
+  socket.onopen({});
+  await world.pass(0);
+  await release();
+  assert.equal(heard.includes("1"), false);
+});
