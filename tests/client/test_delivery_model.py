@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.cluster import running_cluster
 from tests.support.seeds import seeds
-from tests.support.server import FixedPorts, changed
+from tests.support.server import FixedPorts, changed, short_chat_pages
 from tests.support.waiting import TIMEOUT_S, until
 from wukong.client import (
     AdminClient,
@@ -45,8 +45,8 @@ STEPS_COUNT = 100
 
 def short_server_pages(seed):
     random = Random(seed)
-    names = ("lists.chat_list.CHATS_LIMIT_COUNT", "messages.commands.MESSAGES_LIMIT_COUNT")
-    return NO_RATE_LIMIT + "".join(changed(f"wukong.api.user_calls.{name}", random.randint(1, 5)) for name in names)
+    code = NO_RATE_LIMIT + short_chat_pages(random.randint(1, 5))
+    return code + changed("wukong.api.user_calls.messages.commands.MESSAGES_LIMIT_COUNT", random.randint(1, 5))
 
 
 async def retry(method, *arguments, **options):

@@ -58,7 +58,7 @@ class Delivery(msgspec.Struct, frozen=True, gc=False):
 
 
 class Checkpoint(msgspec.Struct, frozen=True, gc=False):
-    """What the client knew of a channel at a login. The server may have lost it (docs/design/python-client.md)."""
+    """A channel's position and newest message at a login, which reveal a loss (docs/design/python-client.md)."""
 
     position: int = 0
     seq: int = 0

@@ -19,7 +19,7 @@ from tests.support.browser import CHROMIUM_OPTIONS, chromium_path
 from tests.support.forkserver import run_wukong
 from tests.support.ports import free_port
 from tests.support.seeds import seeds
-from tests.support.server import FixedPorts, changed
+from tests.support.server import FixedPorts, changed, short_chat_pages
 from wukong.constants import ALL_GRANTS
 
 pytestmark = pytest.mark.timeout(300)
@@ -65,7 +65,7 @@ def create_server(directory: Path, hook_port: int, seed: int) -> FixedPorts:
     # The checks read each user's chats many times a second, and would mostly wait for the rate limit.
     server.before = changed("wukong.limits.CALL_UNITS_AT_ONCE", 100_000)
     page_count = random.Random(seed).randint(1, 5)
-    server.before += changed("wukong.api.user_calls.lists.chat_list.CHATS_LIMIT_COUNT", page_count)
+    server.before += short_chat_pages(page_count)
     return server
 
 
