@@ -222,6 +222,19 @@ chatTest("read counts are read once a second, and only until all have read", asy
   assert.deepEqual([await world.callsOf(hintOften), chat.lastMessage.readCount], [["changes"], 2]);
 });
 
+chatTest("an own message gets the read count of a hint that came while it waited behind a gap", async (world, team) => {
+  const { chat } = await world.start({ isOpen: true, listens: true });
+  world.answers.changes = (page, { counts }) => ({ ...page, read_counts: counts ? [[1, 1, 0]] : null });
+  const release = world.hold("history");
+  team.store("missed");
+  team.post("mine", "ann");
+  await world.pass();
+  team.hint("message_read");
+  await world.pass();
+  await release();
+  assert.deepEqual([chat.lastMessage.text, chat.lastMessage.readCount], ["mine", 1]);
+});
+
 chatTest("a large chat asks for no read counts, and waits before it follows a hint", async (world, team) => {
   team.state.members = 1_000;
   await world.start({ isOpen: true });
