@@ -551,8 +551,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.equal(client.unread, 7);
     await takeCalls(client);
     await client.refresh();
-    // All chats of the list are recent, so the second sync looks for missed messages beyond it.
-    assert.deepEqual([client.unread, (await takeCalls(client)).sort()], [7, ["changes", "sync", "sync"]]);
+    assert.deepEqual([client.unread, await takeCalls(client)], [7, ["sync", "changes"]]);
   });
 
   scenario("a bot gets all unread chats, and a list only those", WITH_SYNC, async ({ ann, ben, create, logIn }) => {
