@@ -62,6 +62,8 @@ async def change_randomly(api: Api, random: Random, seen: dict[ChannelId, list[M
         case "wait":
             stack.clock.ms += DAY_MS // 3
         case "own":
+            # The policy of a missing group is refused if a channel of another type has its id.
+            await api.post("/channel/info", {"channel_id": channel.id, "channel_type": channel.type})
             await keep(api, channel, **limits)
         case "clear":
             await api.post("/retention/clear", {"channel_id": channel.id, "channel_type": channel.type})

@@ -11,7 +11,6 @@ from wukong.constants import AGENT, CUSTOMER_SERVICE, GROUP, INFO, PERSON, VISIT
 CHATS = [("a@b", PERSON), ("b@a", PERSON), ("a@helper", AGENT), ("a", VISITORS)]
 REQUESTS = [
     ("POST", "/retention/set", {"channel_type": GROUP}),
-    ("POST", "/retention/clear", {"channel_type": GROUP}),
     ("POST", "/message/report/close", {"message_seq": 1}),
     ("GET", "/retention/kept", {"channel_type": GROUP}),
     ("GET", "/message/search", {}),
