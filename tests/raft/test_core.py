@@ -1,7 +1,7 @@
 """Assumptions about pysyncobj, which hold for one reviewed version of syncobj.py."""
 
+import contextlib
 import hashlib
-import os
 import pickle
 import random
 import socket
@@ -35,12 +35,19 @@ def group(node_id: int = 1, others: tuple[int, ...] = ()) -> RaftGroup:
     return RaftGroup(node_id, log, 1, CONFIG, random.Random(0), 0.0)
 
 
+def files_and_threads() -> set[object]:
+    """What this process has open. The files and threads that earlier tests have left may end at any time."""
+    found: set[object] = set(threading.enumerate())
+    for descriptor in list(Path("/proc/self/fd").glob("*")):
+        with contextlib.suppress(FileNotFoundError):
+            found.add((descriptor, descriptor.readlink()))
+    return found
+
+
 def test_64_groups_open_no_files_and_start_no_threads() -> None:
-    before = len(os.listdir("/proc/self/fd")) if os.path.isdir("/proc/self/fd") else 0
-    threads = threading.active_count()
+    before = files_and_threads()
     groups = [group() for _ in range(64)]
-    after = len(os.listdir("/proc/self/fd")) if before else 0
-    assert (after, threading.active_count()) == (before, threads)
+    assert files_and_threads() - before == set()
     assert len(groups) == 64
 
 
