@@ -224,7 +224,7 @@ async def test_a_failure_says_to_try_again_only_if_the_url_still_works(
     async def fail(*_):
         raise error
 
-    async def execute_and_fail(slot, command):
+    async def execute_and_fail(slot, command, submit=None):
         is_failing = type(command).__name__ == step
         reply = await (fail() if is_failing and isinstance(error, NotProposed) else execute(slot, command))
         return await fail() if is_failing else reply

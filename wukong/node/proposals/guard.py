@@ -15,7 +15,7 @@ from functools import partial
 from typing import Final, TypeVar
 from zlib import crc32
 
-from wukong.channel.commands import Command, Guarded, encode_command
+from wukong.channel.commands import Command, Guarded, PutChannel, encode_command
 from wukong.channel.guards.subjects import Keys, Subject, keys_of
 from wukong.channel.rule_table import subjects_of
 from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT
@@ -38,19 +38,21 @@ T = TypeVar("T")
 class _Change:
     """A command that may still be proposed again."""
 
-    command: Command
-    subjects: list[Subject]
+    kind: object
+    """See `_kind_of`."""
     is_over: asyncio.Event | None = None
     """Created by the first change that waits for this one."""
 
-    def commutes_with(self, other: "_Change") -> bool:
-        """Whether the order of the two does not matter, as long as both callers wait."""
-        return self.command == other.command or 0 != self._operation_on_items() == other._operation_on_items()
 
-    def _operation_on_items(self) -> int:
-        """Not 0 if the command only does this operation to items of one list."""
-        changed = [subject for subject in self.subjects if subject.is_changed]
-        return changed[0].operation if len(changed) == 1 and changed[0].items is not None else 0
+def _kind_of(command: Command, subjects: list[Subject], submit: Submit) -> object:
+    """A value that is equal for changes whose order does not matter, as long as their callers wait."""
+    changed = [subject for subject in subjects if subject.is_changed]
+    if len(changed) == 1 and changed[0].items is not None and changed[0].operation:
+        return changed[0].operation
+    if isinstance(command, PutChannel) and not command.reset:
+        # Backends also add members with /channel, and send the same flags each time. `submit` may keep some flags.
+        return command.info, command.create_conversations, submit
+    return command, submit
 
 
 _caller: Final[ContextVar[Caller | None]] = ContextVar("caller", default=None)
@@ -111,7 +113,7 @@ class Guard:
         caller = self._current_caller()
         if self._states[slot].settings.format < GUARDS_FORMAT:
             return await submit(slot, command, partial(self._wrap, slot, caller, False))
-        change, keys = _Change(command, subjects), keys_of(subjects)
+        change, keys = _Change(_kind_of(command, subjects, submit)), keys_of(subjects)
         ends = self._ends_of_conflicts(change, keys)
         for key in keys.changed:
             self._changes[key].append(change)
@@ -134,7 +136,7 @@ class Guard:
         ends = {}
         for key in self._changes.keys() & (keys.checked + keys.checked_lists):
             for other in self._changes[key]:
-                if not change.commutes_with(other):
+                if other.kind != change.kind:
                     ends[other] = other.is_over = other.is_over or asyncio.Event()
         return list(ends.values())
 
