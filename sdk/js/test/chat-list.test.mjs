@@ -158,6 +158,42 @@ chatTest("an open chat outside the list has its entry, and counts once", async (
   assert.deepEqual([chat.isMuted, client.unread], [true, 2]);
 });
 
+for (const isOpen of [false, true]) {
+  for (const isOwn of [false, true]) {
+    const title = `${isOwn ? "an own" : "a"} message while ${isOpen ? "an open" : "a closed"} chat drops out of the list`;
+    chatTest(`${title} leaves the total right`, async (world) => {
+      const [a] = addGroups(world, "a");
+      const { client } = await world.start({ chatCount: 1 });
+      const chat = client.chat("a", GROUP);
+      if (isOpen) {
+        chat.subscribe(() => {});
+      }
+      world.silently(() => addGroups(world, "b"));
+      const release = world.hold("sync");
+      void client.refresh();
+      await world.pass();
+      await (isOwn ? chat.send("late") : a.post("late"));
+      await release();
+      assert.deepEqual(client.unread, isOwn ? 1 : 3);
+    });
+  }
+}
+
+chatTest("the total is counted again if an open chat outside the list has changed", async (world) => {
+  const [a] = addGroups(world, "ab");
+  const { client } = await world.start({ chatCount: 1 });
+  client.chat("a", GROUP).subscribe(() => {});
+  await world.pass(31_000);
+  a.state.members = 4;
+  world.silently(() => addGroups(world, "c"));
+  const release = world.hold("sync");
+  void client.refresh();
+  await world.pass();
+  a.post("late");
+  await release(31_000);
+  assert.deepEqual(client.unread, 4);
+});
+
 chatTest("a chat that drops out at the end of the list costs no read", async (world) => {
   addGroups(world, "a");
   const { client } = await world.start({ chatCount: 1, listens: true });

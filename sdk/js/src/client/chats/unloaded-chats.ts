@@ -93,7 +93,7 @@ export class UnloadedChats<Chat> {
     return this.#reserve.splice(0, count);
   }
 
-  /** An open chat has dropped out of the list, but keeps its entry. Otherwise its messages would count twice. */
+  /** A chat has dropped out of the list, but keeps its entry. Otherwise its messages would count twice. */
   onKeptOutside(unread: number): void {
     this.#unreadUnlisted -= unread;
   }
