@@ -1,17 +1,21 @@
 """Imports from a fake old server with generated data into the API over an in-memory replica."""
 
 import asyncio
+import contextlib
+import itertools
 import time
 from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest import mock
 
 import pytest
+from aiohttp import web
 
 from tests.api.calls import Api, history, send
-from tests.compat.old_server import AGENT, PERSON, OldData, OldServer, Size, Talk, joined, make
+from tests.compat.old_server import AGENT, PERSON, Handler, OldData, OldServer, Size, Talk, joined, make
 from tests.support.http import payload_of
 from tests.support.seeds import seeds
 from wukong.api.access.auth import OperatorTokens
@@ -566,3 +570,108 @@ async def test_the_limit_of_conversations_includes_those_that_are_not_copied(
     data = one_group()
     data.talks["a"][TEMP, "call"] = Talk(0)
     assert ["does not list more" in each.what for each in (await sides.run_once(data)).differences] == [True]
+
+
+COMMANDS = (2, "g____cmd")
+
+
+def add_commands(data: OldData, count: int, log: tuple[int, str] = COMMANDS) -> None:
+    for _ in range(count):
+        message_id = (1 << 51) + len(data.log.get(log, []))
+        data.append(log, "", b"c", number="", second=1_760_000_000, message_id=message_id)
+
+
+async def waiting_counts(sides: Sides, *uids: str) -> list[int]:
+    return [len(await sides.api.post("/message/sync", {"uid": uid, "limit": 1_000})) for uid in uids]
+
+
+class FlakyServer(OldServer):
+    """Refuses one request, the one with the number `refused_number`, counted from 0."""
+
+    refused_number = -1
+
+    @web.middleware
+    async def _middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
+        self.refused_number -= 1
+        return web.Response(status=400) if self.refused_number == -1 else await handler(request)
+
+
+@pytest.mark.slow
+async def test_no_failed_request_makes_the_next_run_lose_commands(
+    sides: Sides, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(old_server, "FIRST_PAGE_MESSAGES", 2)
+    for number in itertools.count():
+        # Each round has its own names, so that all rounds can share the new server.
+        group, reader, member, left = (f"{name}{number}" for name in ("g", "reader", "member", "left"))
+        data, log = OldData(), (2, f"{group}____cmd")
+        add_commands(data, 3, log)
+        data.members, data.talks = {(2, group): [member, reader]}, {reader: {}, left: {}}
+        data.seats = {log: {reader: 2, member: 0, left: 1}}
+        async with FlakyServer(data) as old:
+            old.refused_number = number
+            with contextlib.suppress(ApiRefused):
+                assert not (await sides.run(old, state=group)).is_equal or old.refused_number >= 0
+            if old.refused_number >= 0:
+                break
+            assert (await sides.run(old, state=group)).is_equal
+        assert await waiting_counts(sides, reader, member, left) == [1, 3, 2], number
+
+
+@pytest.mark.slow
+async def test_commands_wait_for_a_member_who_joins_during_the_run(
+    sides: Sides, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def join(self: Importer, uid: str) -> None:
+        await copy_user(self, uid)
+        data.members[2, "g"], data.seats[COMMANDS]["late"] = ["a", "late"], 0
+
+    data, copy_user = one_group(), Importer._copy_user
+    add_commands(data, 2)
+    data.seats = {COMMANDS: {"a": 0}}
+    monkeypatch.setattr(Importer, "_copy_user", join)
+    assert not (await sides.run_once(data)).is_equal
+    assert (await sides.run_once(data)).is_equal
+    assert await waiting_counts(sides, "a", "late") == [2, 2]
+
+
+@pytest.mark.slow
+async def test_a_channel_that_only_its_commands_name_is_copied_with_them(sides: Sides) -> None:
+    data = OldData()
+    add_commands(data, 2)
+    data.members, data.talks, data.seats = {(2, "g"): ["a", "b"]}, {"a": {}}, {COMMANDS: {"a": 0, "b": 1}}
+    with mock.patch.object(old_server.OldServer, "all_channels", return_value={}):
+        assert (await sides.run_once(data)).is_equal
+    assert await waiting_counts(sides, "a", "b") == [2, 1]
+
+
+@pytest.mark.slow
+async def test_a_member_who_left_between_two_runs_gets_only_what_the_old_server_has_for_them(sides: Sides) -> None:
+    data = one_group()
+    data.members[2, "g"] = ["a", "left", "waiting"]
+    assert (await sides.run_once(data)).is_equal
+    add_commands(data, 1)
+    data.members[2, "g"], data.seats = ["a"], {COMMANDS: {"a": 0, "waiting": 0}}
+    assert (await sides.run_once(data)).is_equal
+    assert await waiting_counts(sides, "a", "left", "waiting") == [1, 0, 1]
+
+
+@pytest.mark.slow
+async def test_a_refused_removal_of_a_member_is_retried_by_the_next_run(sides: Sides) -> None:
+    data = one_group()
+    data.members[2, "g"] = ["a", "left"]
+    await sides.run_once(data)
+    data.members[2, "g"] = ["a"]
+    with mock.patch.object(Importer, "_remove_members", side_effect=ApiRefused("", 429, 429, "too many requests")):
+        assert not (await sides.run_once(data)).is_equal
+    assert (await sides.run_once(data)).is_equal
+
+
+@pytest.mark.slow
+async def test_a_users_lists_from_the_channels_file_replace_those_of_the_old_server(sides: Sides) -> None:
+    data = one_group()
+    data.allowed[PERSON, "a"] = ["old friend"]
+    given = ChannelOverrides("a", PERSON, denylist=["eve"], allowlist=["bob"], send_ban=True)
+    assert (await sides.run_once(data, given=[given])).is_equal
+    lists = [await sides.api.stack.use_cases.members.list_entries(given.channel, which) for which in (0, 1)]
+    assert [[each.uid for each in entries] for entries in lists] == [["eve"], ["bob"]]

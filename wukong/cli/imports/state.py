@@ -26,7 +26,10 @@ BATCH = 256
 
 # What a pass has set on the new server, so that a later pass can clear it if the old server has cleared it meanwhile:
 # `ban` or `disband`, a user's denylist or allowlist, or a system account. A user is named by their own record.
-Mark = Literal["flags", "lists", "system", "unknown_lists", "unknown_commands", "newest_message", "unreadable"]
+# The other marks record what a pass could not read or finish.
+Mark = Literal[
+    "flags", "lists", "system", "unknown_lists", "unknown_commands", "newest_message", "unreadable", "unfinished"
+]
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS facts (name TEXT PRIMARY KEY, value TEXT) WITHOUT ROWID;
@@ -253,7 +256,7 @@ class ImportState:
         `members` is None if the old server does not list them. Otherwise recorded members who are not among them become
         former members.
         """
-        digest = blake2b(b"".join(uid.encode() + b"\x00" for uid in members or ()), digest_size=DIGEST_BYTES).digest()
+        digest = _members_digest(members or ())
         self._db.execute(
             "UPDATE channels SET members = ?, members_digest = ?, error = ?, done = ? WHERE type = ? AND id = ?",
             (None if members is None else len(members), digest, error, self.pass_number, *_key(channel)),
@@ -267,6 +270,12 @@ class ImportState:
     def fail_channel(self, channel: ChannelId, error: str) -> None:
         """Mark a channel as not copied in this pass, with the reason."""
         self.finish_channel(channel, None, error)
+
+    def has_pending_members(self, channel: ChannelId, members: Sequence[str] | None) -> bool:
+        """Whether a channel of this import has failed, or its sorted `members` are not those that were copied."""
+        query = "SELECT members, members_digest FROM channels WHERE type = ? AND id = ?"
+        row = self._db.execute(query, _key(channel)).fetchone()
+        return row is not None and (members is None or row != (len(members), _members_digest(members)))
 
     def retry_failed_channels(self) -> None:
         """Queue the channels again that an interrupted run could not copy."""
@@ -345,8 +354,12 @@ class ImportState:
         rows = self._db.execute("SELECT type, id, uid FROM members WHERE gone = 1 ORDER BY type, id").fetchall()
         return [(ChannelId(*key), [uid for *_, uid in some]) for key, some in groupby(rows, lambda row: row[:2])]
 
-    def clear_former_members(self) -> None:
-        self._db.execute("DELETE FROM members WHERE gone = 1")
+    def former_members_of(self, channel: ChannelId) -> set[str]:
+        rows = self._db.execute("SELECT uid FROM members WHERE type = ? AND id = ? AND gone = 1", _key(channel))
+        return {uid for (uid,) in rows}
+
+    def clear_former_members(self, channel: ChannelId) -> None:
+        self._db.execute("DELETE FROM members WHERE type = ? AND id = ? AND gone = 1", _key(channel))
 
     def notes(self) -> list[tuple[ChannelId, int, str]]:
         """Return the messages that could not be copied unchanged, and what was copied instead."""
@@ -387,6 +400,10 @@ class ImportState:
 
 def _key(channel: ChannelId) -> tuple[int, str]:
     return channel.type, channel.id
+
+
+def _members_digest(members: Sequence[str]) -> bytes:
+    return blake2b(b"".join(uid.encode() + b"\x00" for uid in members), digest_size=DIGEST_BYTES).digest()
 
 
 def _limit_to_63_bits(number: int) -> int:

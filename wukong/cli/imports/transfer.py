@@ -261,6 +261,10 @@ class Transfer(ABC):
         for batch in slices(uids, REQUEST_UIDS):
             await self._put("/import/channel", **channel_fields(channel), members=batch)
 
+    async def _remove_members(self, channel: ChannelId, uids: list[str]) -> None:
+        for batch in slices(uids, REQUEST_UIDS):
+            await self._put("/channel/subscriber_remove", **channel_fields(channel), subscribers=batch)
+
     async def _put_conversations(
         self,
         channel: ChannelId,
@@ -296,14 +300,15 @@ class Transfer(ABC):
 
         They were added for their command messages, or have left since an earlier pass.
         """
-        channel, uids_to_remove = item
-        for uids in slices(uids_to_remove, REQUEST_UIDS):
-            try:
-                await self._put("/channel/subscriber_remove", **channel_fields(channel), subscribers=uids)
-            except ApiRefused as refusal:
-                if is_unauthorized(refusal):
-                    raise
-                # The comparison reports members who could not be removed.
+        channel, uids = item
+        try:
+            await self._remove_members(channel, uids)
+        except ApiRefused as refusal:
+            if is_unauthorized(refusal):
+                raise
+            # The comparison reports members who could not be removed, and the next pass tries again.
+        else:
+            self.state.clear_former_members(channel)
 
     async def _copy_tokens(self, *, are_listed: bool = True) -> tuple[int, list[Difference]]:
         """Copy the device tokens. Returns how many are equal on both servers, and the differences."""

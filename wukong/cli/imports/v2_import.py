@@ -12,9 +12,11 @@ from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import (
     MAX_CONVERSATIONS,
+    CommandCursor,
     ConversationRow,
     MessageRow,
     OldServer,
+    OldServerError,
     is_stray_channel,
     stored_channel,
 )
@@ -62,6 +64,8 @@ class Importer(Transfer):
         self._lists_tokens = True
         self._flags: dict[ChannelId, dict[str, bool]] = {}
         self._had_lists = self.state.marked("lists")
+        self._unfinished_logs = self.state.marked("unfinished")
+        self._uids_without_cursors: set[str] = set()
 
     async def run(self) -> Report:
         """Copy everything that is not copied yet and return the comparison.
@@ -82,7 +86,6 @@ class Importer(Transfer):
                 await self._copy_all("channels", logs, self._copy_commands, self.state.fail_channel)
         finally:
             await process_concurrently(self.state.former_members(), self._remove_former_members)
-            self.state.clear_former_members()
         await self._copy_conversations()
         has_tokens = self.only_channels is None
         tokens, differences = await self._copy_tokens(are_listed=self._lists_tokens) if has_tokens else (0, [])
@@ -148,13 +151,16 @@ class Importer(Transfer):
     async def _copy_commands(self, log: ChannelId) -> None:
         """Copy a log of command messages, and the read position of each recipient."""
         channel = without_suffix(log)
+        is_first_copy = not self.state.position(log)[0] or log in self._unfinished_logs
+        self.state.mark("unfinished", [log])
+        members = await self._members(channel)
+        self._require_known_recipients(channel, members)
         cursors = self.state.command_cursors(log)
-        members = [] if channel.type in WITHOUT_MEMBERS else await self.old.channel_uids(channel, "subscribers")
         recipients = [*implicit_members(channel), *(members or ())]
-        # Former members still have command messages to fetch, so they must be members while these are copied.
-        can_add_members = (
-            channel.type not in WITHOUT_MEMBERS and members is not None and not self.state.position(log)[0]
-        )
+        # Users who have left since an earlier pass are still members here, and would get the new commands.
+        await self._remove_members(channel, sorted(self.state.former_members_of(channel).difference(cursors)))
+        # Former members with a read position have commands to fetch, so they must be members while these are copied.
+        can_add_members = channel.type not in WITHOUT_MEMBERS and members is not None and is_first_copy
         former_members = sorted(cursors.keys() - {*recipients, SYSTEM_UID}) if can_add_members else []
         self.state.add_former_members(channel, former_members)
         await self._add_members(channel, former_members)
@@ -162,21 +168,41 @@ class Importer(Transfer):
         # Users without a read position on the old server have nothing to fetch.
         positions = {**dict.fromkeys(recipients, await self.old.last_settled_command(log)), **cursors}
         await self._put_command_positions(log, positions)
+        self.state.unmark("unfinished", [log])
         self.state.finish_channel(log, [])
+
+    def _require_known_recipients(self, channel: ChannelId, members: list[str] | None) -> None:
+        """Raise OldServerError if a channel's command messages must wait for the next pass.
+
+        A later pass cannot add recipients to copied commands, and cannot lower a read position.
+        """
+        if self.state.has_pending_members(channel, members):
+            raise OldServerError("not copied until the channel and its current members are copied")
+        if uid := next(iter(self._uids_without_cursors), None):
+            raise OldServerError(f"not copied until the old server lists the command messages that wait for {uid}")
 
     async def _copy_record(self, channel: ChannelId) -> list[str] | None:
         """Copy a channel's members, denylist, allowlist and flags such as `ban`. Return the members, if known."""
         if channel.type == PERSON and not is_stray_channel(channel):
             # The lists and flags of a person channel belong to its two users.
             return []
-        members = [] if channel.type in WITHOUT_MEMBERS else await self._uids(channel, "subscribers")
-        members = None if members is None else sorted({uid for uid in members if uid.strip()}, key=str.encode)
-        denied, allowed = await self._uids(channel, "denylist"), await self._uids(channel, "allowlist")
-        self.state.set_mark("unknown_lists", channel, is_on=None in (denied, allowed))
+        members = await self._members(channel)
+        denied, allowed = await self._lists(channel)
         flags = self._flags_of(channel)
         await self._put("/import/channel", **channel_fields(channel), flags=flags, denied=denied, allowed=allowed)
         await self._add_members(channel, members or [])
         return members
+
+    async def _members(self, channel: ChannelId) -> list[str] | None:
+        """Return a channel's members in the order of the new server; None if they are unknown."""
+        members = [] if channel.type in WITHOUT_MEMBERS else await self._uids(channel, "subscribers")
+        return None if members is None else sorted({uid for uid in members if uid.strip()}, key=str.encode)
+
+    async def _lists(self, channel: ChannelId) -> tuple[list[str] | None, list[str] | None]:
+        """Return the denylist and the allowlist of a channel or user, and record if one is unknown."""
+        denied, allowed = await self._uids(channel, "denylist"), await self._uids(channel, "allowlist")
+        self.state.set_mark("unknown_lists", channel, is_on=None in (denied, allowed))
+        return denied, allowed
 
     def _flags_of(self, channel: ChannelId) -> dict[str, bool] | None:
         overrides, names = self.state.overrides(channel), ("large", "ban", "disband", "send_ban", "allow_stranger")
@@ -188,31 +214,40 @@ class Importer(Transfer):
     # -- users --
 
     async def _copy_user(self, uid: str) -> None:
+        # The positions come first, because no command messages are copied while those of any user are unknown.
+        cursors = await self._read_command_cursors(uid)
         listed = await self.old.conversations(uid)
         conversations = [each for each in listed if _is_copied(each.channel) and self._is_selected(each.channel)]
         # The user's own record: who may send to them, and whether they may log in.
         record = ChannelId(PERSON, uid)
         denied = allowed = flags = None
         if self._is_selected(record):
-            denied = await self.old.channel_uids(record, "denylist")
-            allowed = await self.old.channel_uids(record, "allowlist")
+            denied, allowed = await self._lists(record)
             flags = self._flags_of(record)
-            self.state.set_mark("unknown_lists", record, is_on=denied is None)
         if denied or allowed:
             self.state.mark("lists", [record])
         if denied or allowed or flags or record in self._had_lists:
             await self._put("/import/channel", **channel_fields(record), flags=flags, denied=denied, allowed=allowed)
-        cursors = [cursor for cursor in await self.old.command_cursors(uid) if self._is_selected(cursor.channel)]
-        lists_commands = self.old.has_cluster_routes and self.old.lists_command_cursors
-        self.state.set_mark("unknown_commands", record, is_on=not lists_commands)
         if conversations or cursors or denied or allowed or flags:
             self.state.mark_user_found(uid)
-        self.state.add_command_cursors(uid, cursors)
-        self.state.add_channels([each.channel for each in cursors] + [each.channel for each in conversations])
+        self.state.add_channels(each.channel for each in conversations)
         limit_reached = f"only the newest {MAX_CONVERSATIONS:,} conversations: the old server does not list more"
         # The limit includes the conversations that are not copied.
         count = len(listed if self.only_channels is None else conversations)
         self.state.finish_user(uid, conversations, limit_reached if count >= MAX_CONVERSATIONS else "")
+
+    async def _read_command_cursors(self, uid: str) -> list[CommandCursor]:
+        """Save and return a user's read positions in command messages, and queue those logs with their channels."""
+        self._uids_without_cursors.add(uid)
+        cursors = [cursor for cursor in await self.old.command_cursors(uid) if self._is_selected(cursor.channel)]
+        lists_commands = self.old.has_cluster_routes and self.old.lists_command_cursors
+        self.state.set_mark("unknown_commands", ChannelId(PERSON, uid), is_on=not lists_commands)
+        if lists_commands:
+            self._uids_without_cursors.remove(uid)
+        self.state.add_command_cursors(uid, cursors)
+        logs = [cursor.channel for cursor in cursors]
+        self.state.add_channels([*logs, *filter(_is_copied, map(without_suffix, logs))])
+        return cursors
 
     async def _copy_conversations(self) -> None:
         self.progress.start_stage("conversations", self.state.count("chats"))
