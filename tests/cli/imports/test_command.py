@@ -14,6 +14,7 @@ from tests.compat.old_server import OldData, OldServer, Talk
 from tests.support.fake_server import in_thread
 from tests.support.server import ServerProcess
 from tests.support.wire import unique
+from wukong.cli.common import output
 from wukong.cli.imports import servers, transfer, v2_import
 from wukong.cli.imports.report import render_report
 from wukong.client import AdminClient
@@ -162,9 +163,29 @@ def test_change_on_the_new_server_is_not_blamed_on_the_old_one(
         else:
             on_node("retention", "set", group, change, "1")
             on_node("retention", "run", group)
-        result = on_node(*arguments)
+        result = on_node(*arguments, *["--yes"] * (change == "send"))
     assert words in result.stdout
     assert "The old server changed" not in result.stdout
+
+
+@pytest.mark.parametrize(("count", "options"), [(3, []), (0, []), (3, ["--command"])])
+def test_an_import_that_is_repeated_after_the_switch_asks_first(
+    on_node: RunWukong, users: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int, options: list[str]
+) -> None:
+    data, group, uid = a_group(count)
+    with serving(data) as url:
+        arguments = ("import", "--from", url, "--users", users, "--resume", tmp_path / "state")
+        on_node(*arguments)
+        on_node("channel", "remove", group, uid)
+        on_node("send", group, "secret", "--uid", "other", "--http", *options)
+        result = on_node(*arguments)
+        assert result.exit_code == 2 and f"group {group}" in result.stderr and "Confirm with --yes" in result.stderr
+        assert "again to resume" not in result.stderr
+        monkeypatch.setattr(output, "is_interactive", lambda: True)
+        assert "you did not confirm" in on_node(*arguments, text="n\n").stderr
+        assert uid not in on_node("channel", "members", group).stdout
+        on_node(*arguments, text="y\n")
+        assert uid in on_node("channel", "members", group).stdout
 
 
 def test_restored_messages_are_equal_again(

@@ -124,6 +124,16 @@ async def test_only_the_same_export_continues_an_import(target: Target, tmp_path
     assert "already has" in (await target.run(*later)).stderr
 
 
+async def test_an_import_that_is_repeated_after_the_switch_needs_a_confirmation(target: Target) -> None:
+    await target.run(*OPTIONS)
+    await target.api.post("/channel/subscriber_remove", {**LUNCH, "subscribers": ["bob"]})
+    await target.api.post("/message/send", {**LUNCH, "from_uid": "alice", "payload": b64("secret")})
+    assert "Confirm with --yes" in (await target.run(*OPTIONS)).stderr
+    assert "bob" not in await target.api.members("lunch")
+    await target.run(*OPTIONS, "--yes")
+    assert "bob" in await target.api.members("lunch")
+
+
 async def test_unusual_rows_are_copied_or_reported(target: Target, tmp_path: Path) -> None:
     rows, api = sample_rows(), target.api
     rows["meta.future"] = [{}, {}]

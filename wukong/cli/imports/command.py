@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from wukong.cli.common.command import command
-from wukong.cli.common.options import DEFAULT_API, Token, Yes, clean_token, file, parse_api_url, path
+from wukong.cli.common.options import DEFAULT_API, Token, Yes, channel_name, clean_token, file, parse_api_url, path
 from wukong.cli.common.output import Result, confirm, format_count, is_interactive, warn
 from wukong.cli.common.progress import progress
 from wukong.constants import CMD_SUFFIX, PERSON
 
 if TYPE_CHECKING:
+    from wukong.channel.schema.ids import ChannelId
     from wukong.cli.imports.servers import RetryingClient
     from wukong.cli.imports.transfer import Report
 
@@ -122,6 +123,9 @@ def import_data(
     them from a running v2 server or from a v3 export. For v2, --channels without --users copies only the listed
     channels.
 
+    With --resume, the command asks first if the channels that it has copied have messages of their own on the new
+    server. Without a terminal, it then requires --yes.
+
     From v2: wukong import --from http://old:5001 --to http://127.0.0.1:5001 --users uids.txt --resume import-state
 
     From v3: wukong import --export dump --floors floors.jsonl --from http://old:5001 --resume import-state
@@ -146,6 +150,8 @@ def import_data(
                 "--export requires --resume DIR, where the import saves its progress so that it can continue after an "
                 "interruption"
             )
+        if resume is not None and not (yes or dry_run):
+            _confirm_if_in_use(resume, target, token)
         run = ExportRun(
             exports=_parse_exports(exports),
             floors=floors,
@@ -192,6 +198,8 @@ def import_data(
         directory = resume or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="wukong-import-")))
         named_users = read_users(users) if users is not None else Users()
         channel_overrides = read_channels(channels) if channels is not None else []
+        if not yes:
+            _confirm_if_in_use(directory, target, token)
         state = stack.enter_context(closing(ImportState(directory, source=source)))
         only_channels = {overrides.channel for overrides in channel_overrides} if users is None else None
         if only_channels is not None and state.covers_other_channels(only_channels):
@@ -229,6 +237,27 @@ def _parse_exports(values: list[str]) -> dict[int, Path]:
     if len(values) > 1 and (0 in exports or len(exports) < len(values)):
         raise typer.BadParameter("each export needs the id of its own node, as in --export 1=dump1 --export 2=dump2")
     return exports
+
+
+def _confirm_if_in_use(directory: Path, target: str, token: str) -> None:
+    """Ask before an import is repeated after the switch, which would undo changes on the new server."""
+    from wukong.cli.imports.servers import RetryingClient
+    from wukong.cli.imports.state import read_started_logs
+    from wukong.cli.imports.transfer import ImportProgress, find_used_channels
+
+    async def find() -> "list[ChannelId]":
+        async with RetryingClient(target, token, api_version=None) as new:
+            with progress(is_verbose=False) as report:
+                return await find_used_channels(new, read_started_logs(directory), ImportProgress(report))
+
+    if used := asyncio.run(find()):
+        confirm(
+            f"{target} is in use: it has messages of its own in {format_count(len(used), 'imported channel')}, such as "
+            f"{channel_name(used[0].type, used[0].id)}. Another run adds back removed members and erased accounts, "
+            "and replaces denylists and bans with those of the old server.\n"
+            "To copy only more channels from v2, use --channels without --users, and a new --resume directory.\n"
+            "Repeat the import?"
+        )
 
 
 async def _has_channels(server: "RetryingClient") -> bool:

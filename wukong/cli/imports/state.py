@@ -8,6 +8,7 @@ import errno
 import os
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import closing
 from hashlib import blake2b
 from itertools import groupby
 from pathlib import Path
@@ -62,6 +63,7 @@ CREATE TABLE IF NOT EXISTS notes (
 CREATE TABLE IF NOT EXISTS proofs (type INTEGER, id TEXT, seq INTEGER, PRIMARY KEY (type, id)) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS open_streams (type INTEGER, id TEXT, seq INTEGER, PRIMARY KEY (type, id, seq)) WITHOUT ROWID;
 """
+_STARTED_LOGS = "SELECT type, id FROM channels WHERE seq > 0 OR done > 0"
 
 
 class ChannelOverrides(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -177,7 +179,7 @@ class ImportState:
 
         With no channels, it shows whether the import is resumed.
         """
-        rows = self._db.execute("SELECT type, id FROM channels WHERE seq > 0 OR done > 0").fetchall()
+        rows = self._db.execute(_STARTED_LOGS).fetchall()
         return any(ChannelId(kind, id_.removesuffix(CMD_SUFFIX)) not in channels for kind, id_ in rows)
 
     def overrides(self, channel: ChannelId) -> ChannelOverrides | None:
@@ -396,6 +398,18 @@ class ImportState:
         self._db.execute("BEGIN")
         self._db.executemany(statement, rows)
         self._db.execute("COMMIT")
+
+
+def read_started_logs(directory: Path) -> list[ChannelId]:
+    """Return the channels and command logs that earlier runs have started to copy, without starting another pass."""
+    if not (directory / FILE).exists():
+        return []
+    try:
+        with closing(sqlite3.connect(directory / FILE, timeout=1.0)) as db:
+            db.execute("PRAGMA locking_mode = EXCLUSIVE")
+            return [ChannelId(*row) for row in db.execute(_STARTED_LOGS)]
+    except sqlite3.DatabaseError:
+        return []  # ImportState explains why the file is unusable
 
 
 def _key(channel: ChannelId) -> tuple[int, str]:

@@ -141,6 +141,8 @@ class LogSummary(msgspec.Struct):
     log_format: int = 0
     idempotency_retention_ms: int = 0
     """The fields from `count` to this one are 0 from servers before version 0.7."""
+    has_own_messages: bool = False
+    """Always False from servers before version 0.14."""
     members: int = 0
     members_digest: str = ""
     changes: dict[str, int] = {}
@@ -410,6 +412,21 @@ async def fetch_summary(server: RetryingClient, channel: ChannelId, *, limit: in
             # Retention has deleted the rest.
             summary.changes.setdefault("deleted", summary.seq + 1)
             return summary
+
+
+async def find_used_channels(
+    server: RetryingClient, logs: Iterable[ChannelId], progress: ImportProgress
+) -> list[ChannelId]:
+    """Return the channels of these logs that have messages of their own on the new server."""
+    channels, used = set(map(without_suffix, logs)), []
+
+    async def check(channel: ChannelId) -> None:
+        if (await fetch_summary(server, channel, limit=0)).has_own_messages:
+            used.append(channel)
+
+    progress.start_stage("checking the new server", len(channels))
+    await process_concurrently(channels, check, progress.advance)
+    return sorted(used)
 
 
 def find_refused_ids(logs: Iterable[ChannelId]) -> list[Difference]:
