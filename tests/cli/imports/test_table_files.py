@@ -18,6 +18,11 @@ from wukong.cli.imports.table_files import parse_rows
         ),
         (" id | uid \n----+-----\n  1 | bob\n(1 row)", [["id", "uid"], ["1", "bob"]]),
         ("```csv\nuid\n\x1b[1;32mbob\x1b[0m\n```\n", [["uid"], ["bob"]]),
+        ("name\tuid\tage\n\tbob\t5", [["name", "uid", "age"], ["", "bob", "5"]]),
+        ("\tuid\n0\tbob", [["", "uid"], ["0", "bob"]]),
+        (" name | uid \n------+-----\n      | bob", [["name", "uid"], ["", "bob"]]),
+        ("\t2\tlunch\n\t2\ttea", [["2", "lunch"], ["2", "tea"]]),
+        ("uid\n\tbob", [["uid"], ["bob"]]),
     ],
     ids=[
         "a cell of two lines",
@@ -27,6 +32,11 @@ from wukong.cli.imports.table_files import parse_rows
         "from mysql",
         "from psql",
         "from a chat or a terminal",
+        "an empty first cell before a tab",
+        "an empty first cell in the header",
+        "an empty first cell from psql",
+        "an indented table",
+        "an indented list",
     ],
 )
 def test_tables_of_all_formats(text: str, cells: list[list[str]]) -> None:

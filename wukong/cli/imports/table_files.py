@@ -75,8 +75,11 @@ def _encoding_without_bom(data: bytes) -> str:
 
 def content_lines(text: str) -> list[str]:
     """Split a file's text into stripped lines. Comments become empty lines, so that the line numbers stay."""
-    lines = map(strip_invisible, _NEWLINES.split(_COLOUR_CODES.sub("", text)))
-    return ["" if _COMMENT.fullmatch(line) else line for line in lines]
+    return ["" if _COMMENT.fullmatch(line) else line for line in map(strip_invisible, _split_lines(text))]
+
+
+def _split_lines(text: str) -> list[str]:
+    return _NEWLINES.split(_COLOUR_CODES.sub("", text))
 
 
 def parse_rows(text: str) -> list[TableRow]:
@@ -87,18 +90,29 @@ def parse_rows(text: str) -> list[TableRow]:
         delimiter, texts[0] = declared[1], ""
     if any(map(_BORDER_LINE.fullmatch, texts)):
         rows = ["" if _BORDER_LINE.fullmatch(line) or "|" not in line else line for line in texts]
-        delimiter, texts = "|", [row.removeprefix("|").removesuffix("|").strip() for row in rows]
+        # psql draws no frame, so a row that starts with a bar has an empty first cell there.
+        frame = "|" if next(filter(None, rows), "").startswith("|") else ""
+        delimiter, texts = "|", [row.removeprefix(frame).removesuffix("|").strip() for row in rows]
     lines = [(number, line) for number, line in enumerate(texts, 1) if line]
     # Use the delimiter that occurs in most lines.
     delimiter = delimiter or max(_DELIMITERS, key=lambda character: sum(character in line for _, line in lines))
+    if delimiter == "\t" and any("\t" in line for _, line in lines):
+        lines = _restore_leading_tabs(lines, _split_lines(text))
     found, index = [], 0
     while index < len(lines):
         count = _count_row_lines([line for _, line in lines[index : index + _CELL_LINES]], delimiter)
         text = "\n".join(line for _, line in lines[index : index + count])
         if cells := _parse_csv(text, delimiter)[0]:
-            found.append(TableRow(lines[index][0], text, cells))
+            found.append(TableRow(lines[index][0], text.lstrip("\t"), cells))
         index += count
     return found
+
+
+def _restore_leading_tabs(lines: list[tuple[int, str]], originals: list[str]) -> list[tuple[int, str]]:
+    """Give stripped lines their empty first cells back. Tabs with which every line starts are only indentation."""
+    counts = [len(originals[number - 1]) - len(originals[number - 1].lstrip("\t")) for number, _ in lines]
+    indent = min(counts)
+    return [(number, "\t" * (count - indent) + line) for (number, line), count in zip(lines, counts, strict=True)]
 
 
 def _count_row_lines(lines: Sequence[str], delimiter: str) -> int:
