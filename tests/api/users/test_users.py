@@ -1,5 +1,6 @@
 """Routes for device tokens, logouts, online status and system accounts."""
 
+import asyncio
 from typing import Any
 
 import pytest
@@ -7,6 +8,7 @@ import pytest
 from tests.api.calls import OK, Api
 from tests.support.stack import Stack
 from wukong.channel.commands import OpenSession, UpdateSystemUids
+from wukong.channel.permissions import is_system
 from wukong.channel.schema.effects import SessionEnded
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
@@ -171,3 +173,11 @@ async def test_more_system_accounts_than_the_limit_in_total_are_refused(api: Api
         await change(api, "add", [f"{part}-{n:01000}" for n in range(250)])
     assert "1024 KiB" in await api.refused("/user/systemuids_add", {"uids": [f"4-{n:01000}" for n in range(250)]})
     assert len(await api.get("/user/systemuids")) == 1_000
+
+
+async def test_accounts_of_a_former_data_source_can_be_removed_and_forgotten(api: Api) -> None:
+    await api.stack.use_cases.users.set_datasource_system_uids(["a", "b", "c", "kept"])
+    await asyncio.gather(*(api.post("/user/systemuids_remove", {"uids": [uid]}) for uid in "ab"))
+    await api.post("/user/forget", {"uid": "c"})
+    state = api.stack.use_cases.slots.local_state("g")
+    assert [uid for uid in ("a", "b", "c", "kept") if is_system(state, uid)] == ["kept"]

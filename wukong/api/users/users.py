@@ -1,5 +1,6 @@
 """Routes for users: device tokens, online status, and system accounts, which may send to any channel."""
 
+import asyncio
 from collections.abc import Iterator
 from typing import Annotated
 
@@ -73,6 +74,8 @@ class OnlineQuery(msgspec.Struct):
 class Users:
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
+        self._datasource_lock = asyncio.Lock()
+        """That list can only be replaced as a whole, so concurrent removals would undo each other."""
 
     # -- devices --
 
@@ -160,14 +163,26 @@ class Users:
 
     @post("/user/systemuids_remove", example=_NEWS)
     async def remove_system_uids(self, body: UidsBody) -> Ok:
-        """Make system accounts ordinary users again."""
+        """Make system accounts ordinary users again.
+
+        If a data source still lists an account, it becomes a system account again at the next refresh.
+        """
         removed = await distinct_uids(body.uids)
         if removed:
+            await self._remove_datasource_uids(set(removed))
             if _total_bytes(removed) > SYSTEM_UIDS_BYTES:
                 removed = sorted(set(await self.system_uids() or []).intersection(removed))
             # Ordinary users are proposed too: an earlier request to add or remove them may still be on its way.
             await self._slots.execute_in_slot(_SYSTEM_SLOT, UpdateSystemUids(OP_REMOVE, removed))
         return OK
+
+    async def _remove_datasource_uids(self, uids: set[str]) -> None:
+        """Remove accounts from the data source's last list, which stays in force when the data source is gone."""
+        async with self._datasource_lock:
+            await self._slots.catch_up_slot(_SYSTEM_SLOT)
+            listed = datasource_uids(self._slots.local_slot_state(_SYSTEM_SLOT))
+            if (kept := [uid for uid in listed if uid not in uids]) != listed:
+                await self._slots.execute_in_slot(_SYSTEM_SLOT, UpdateSystemUids(OP_SET, kept, True))
 
     @post("/user/systemuids_add_to_cache", example=_NEWS, is_legacy=True)
     @post("/user/systemuids_remove_from_cache", example=_NEWS, is_legacy=True)
