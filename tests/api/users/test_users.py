@@ -7,6 +7,7 @@ import pytest
 
 from tests.api.calls import OK, Api
 from tests.support.stack import Stack
+from wukong.api.http.route import HINT_HEADER
 from wukong.channel.commands import OpenSession, UpdateSystemUids
 from wukong.channel.permissions import is_system
 from wukong.channel.schema.effects import SessionEnded
@@ -94,6 +95,14 @@ async def test_a_device_that_quits_is_logged_out_with_or_without_a_token(flag: i
         assert [kick.session for kick in kicks(api)] == gone
         assert {(kick.reason, kick.text, kick.close_after_ms) for kick in kicks(api)} <= {(12, "", 2_000)}
         assert len(await api.post("/user/onlinestatus", ["u", "v"])) == 9 - len(gone)
+
+
+async def test_a_logout_without_a_device_flag_says_that_it_affects_only_apps(api: Api) -> None:
+    for flag in (0, 1):
+        await api.stack.connect("u", flag + 1, flag=flag)
+    assert '"device_flag": -1' in (await api.call("POST", "/user/device_quit", {"uid": "u"})).headers[HINT_HEADER]
+    assert [kick.session for kick in kicks(api)] == [1]
+    assert HINT_HEADER not in (await api.call("POST", "/user/device_quit", {"uid": "u", "device_flag": 0})).headers
 
 
 async def test_a_user_with_hundreds_of_sessions_is_logged_out_of_all_in_slices() -> None:

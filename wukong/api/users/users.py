@@ -5,13 +5,14 @@ from collections.abc import Iterator
 from typing import Annotated
 
 import msgspec
+from aiohttp import web
 
 from wukong.api.data.slots import COMMAND_IDS_BYTES, Slots, check_id, check_new_id, distinct_uids
 from wukong.api.files.key_ending import end_download_keys
 from wukong.api.http.body import Int, Uint8
 from wukong.api.http.fields import DEVICE_FLAG, DEVICE_LEVEL, Required
 from wukong.api.http.request import refuse_if, require
-from wukong.api.http.route import OK, Ok, SoftStatus, get, post
+from wukong.api.http.route import OK, Ok, SoftStatus, get, ok_with_hint, post
 from wukong.channel.commands import OP_ADD, OP_REMOVE, OP_SET, QuitDevices, SetToken, UpdateSystemUids
 from wukong.channel.copies import datasource_uids, system_uids
 from wukong.channel.permissions import SUCCESS
@@ -32,6 +33,7 @@ ONLINE_LIMIT_COUNT = 100_000
 """uids per request. Such a request takes seconds, even if the client has disconnected."""
 _SLICE = 500
 _UID_EMPTY = "uid不能为空！"
+_ONLY_APPS = '`device_flag` is missing, so only apps (0) were logged out. For all devices, send `"device_flag": -1`.'
 _NEWS = {"uids": ["news"]}
 
 
@@ -51,7 +53,7 @@ class TokenBody(msgspec.Struct):
 
 class QuitBody(msgspec.Struct):
     uid: Annotated[str, Required("uid of the user to log out")] = ""
-    device_flag: Annotated[Int, "Kind of device: 0 app, 1 web, 2 PC; -1: all"] = 0
+    device_flag: Annotated[Int | None, "Kind of device: 0 app (the default), 1 web, 2 PC; -1: all"] = None
 
 
 class UidsBody(msgspec.Struct):
@@ -98,19 +100,21 @@ class Users:
         reason = (await self._slots.execute(body.uid, command)).reason
         return OK if reason == SUCCESS else SoftStatus(reason)  # type: ignore[arg-type]  # 19 or 24
 
-    @post("/user/device_quit", example={"uid": "alice", "device_flag": 1}, in_console=True, for_admins=True)
-    async def quit_devices(self, body: QuitBody) -> Ok:
+    @post(
+        "/user/device_quit", example={"uid": "alice", "device_flag": 1}, answers=(Ok,), in_console=True, for_admins=True
+    )
+    async def quit_devices(self, body: QuitBody) -> web.Response:
         """Log a user's device out and delete its stored token.
 
         A signed token stays valid until it expires, unless you ban the user.
         """
         require(body.uid, _UID_EMPTY)
-        flags = list(range(MAX_DEVICE_FLAG + 1)) if body.device_flag == ALL_DEVICES else [body.device_flag]
+        flags = list(range(MAX_DEVICE_FLAG + 1)) if body.device_flag == ALL_DEVICES else [body.device_flag or 0]
         if 0 <= flags[0] <= MAX_DEVICE_FLAG:
             await self._slots.execute_until_done(check_id(body.uid), QuitDevices(body.uid, flags))
         if body.device_flag == ALL_DEVICES:
             await end_download_keys(self._slots, body.uid)
-        return OK
+        return ok_with_hint(_ONLY_APPS if body.device_flag is None else "")
 
     @post("/user/onlinestatus", example=["alice", "bob"], coded_errors=(503,), is_routine=True, can_repeat=True)
     async def list_online(self, body: list[str], query: OnlineQuery) -> Iterator[OnlineShape] | Ok:
