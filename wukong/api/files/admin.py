@@ -134,7 +134,10 @@ class FileAdmin:
 
     @operator_post("/file/delete", other=REFUSALS, for_back_ends=True, coded_errors=(503,))
     async def delete(self, body: DeleteBody) -> Ok:
-        """Delete a file immediately, even if it was reported. Its message is kept, and the file's URL returns 404."""
+        """Delete a file immediately, even if it was reported. Its message is kept, and the file's URL returns 404.
+
+        A thumbnail is a separate file, so also delete the URL in the message's `cover` field.
+        """
         file_id = parse_file_id(body.file)
         if await self._files.read_row(file_id) is None:
             raise no_such_file()

@@ -59,7 +59,7 @@ class BanBody(LiftBody, kw_only=True, forbid_unknown_fields=True):
 
 
 class UnmuteBody(LiftBody, kw_only=True, forbid_unknown_fields=True):
-    channel_id: Annotated[str, "Channel in which the user may send again; all channels by default"] = ""
+    channel_id: Annotated[str, "Channel whose mute is lifted; by default, the mute that applies to all channels"] = ""
     channel_type: Annotated[int, "2 by default"] = GROUP
 
 
@@ -155,7 +155,10 @@ class Moderation:
         for_back_ends=True,
     )
     async def unmute(self, body: UnmuteBody) -> Ok:
-        """Unmute a user in one channel or in all channels."""
+        """Lift a user's mute in one channel, or the mute that applies to all channels.
+
+        Without `channel_id`, the user's mutes in single channels remain. `/user/restricted` lists them.
+        """
         if not body.channel_id:
             return await self._lift(MUTE_USER, body)
         channel = self._group_of(body)

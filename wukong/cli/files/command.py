@@ -104,7 +104,8 @@ async def delete(
 ) -> Result:
     """Delete a file immediately, even if its message has been reported.
 
-    The message remains, but the file's URL returns 404.
+    The message remains, but the file's URL returns 404. The thumbnail of a picture or video is a separate file, so
+    also delete the URL in the message's `cover` field.
 
     The exit status is 1 if the bucket keeps the file as an old version.
 
