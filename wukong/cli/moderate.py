@@ -8,7 +8,7 @@ import typer
 from wukong.channel.schema.ids import ChannelId, sorted_channel
 from wukong.cli.channel import warn_if_channel_missing
 from wukong.cli.common.command import FailoverClient, api_command
-from wukong.cli.common.options import ChannelTypeOption, Yes, channel_name
+from wukong.cli.common.options import ChannelTypeOption, Yes, channel_name, refuse_empty_filter
 from wukong.cli.common.output import Result, confirm, local_time
 from wukong.cli.common.progress import progress
 from wukong.util.json_values import Value, scan_values
@@ -56,7 +56,8 @@ OperatorOption = Annotated[
     str, typer.Option("--by", envvar="USER", help="Name of the operator who made the decision.", metavar="NAME")
 ]
 ChannelOption = Annotated[
-    str, typer.Option("--in", help="Limit the command to this channel.", metavar="CHANNEL", show_default="everywhere")
+    str | None,
+    typer.Option("--in", help="Limit the command to this channel.", metavar="CHANNEL", show_default="everywhere"),
 ]
 
 
@@ -100,7 +101,7 @@ async def unban(admin: FailoverClient, uid: Uid) -> Result:
 async def mute(
     admin: FailoverClient,
     uid: Uid,
-    where: ChannelOption = "",
+    where: ChannelOption = None,
     kind: ChannelTypeOption = 2,
     lasts: DurationOption = 0,
     why: ReasonOption = "",
@@ -112,6 +113,8 @@ async def mute(
 
     Example: wukong moderate mute troll --in lunch --for 30m
     """
+    refuse_empty_filter("--in", where, "all channels")
+    where = where or ""
     old = _find(await _restrictions_of(admin, uid), "mute", where, kind)
     await admin.mute(uid, where, kind, seconds=lasts, why=why, by=by)
     new = _find(await _restrictions_of(admin, uid), "mute", where, kind)
@@ -123,11 +126,15 @@ async def mute(
 
 @app.command()
 @api_command
-async def unmute(admin: FailoverClient, uid: Uid, where: ChannelOption = "", kind: ChannelTypeOption = 2) -> Result:
+async def unmute(admin: FailoverClient, uid: Uid, where: ChannelOption = None, kind: ChannelTypeOption = 2) -> Result:
     """Unmute a user, so that they can send messages again.
+
+    Without --in, mutes in single channels remain.
 
     Example: wukong moderate unmute troll --in lunch
     """
+    refuse_empty_filter("--in", where, "the mute in all channels")
+    where = where or ""
     before = await _restrictions_of(admin, uid)
     await admin.unmute(uid, where, kind)
     old = _find(before, "mute", where, kind)
@@ -177,18 +184,18 @@ async def blocks(admin: FailoverClient, uid: Uid) -> Result:
 
 @app.command(name="list")
 @api_command
-async def list_(admin: FailoverClient, where: ChannelOption = "", kind: ChannelTypeOption = 2) -> Result:
+async def list_(admin: FailoverClient, where: ChannelOption = None, kind: ChannelTypeOption = 2) -> Result:
     """List banned and muted users, with the reason and expiry time of each restriction.
 
     Example: wukong moderate list
     """
-    found = await admin.restricted(where, kind)
+    found = await admin.restricted(where or "", kind)
     return Result(found, "\n".join(map(_restriction_line, found)) or "none")
 
 
 @app.command()
 @api_command
-async def reports(admin: FailoverClient, where: ChannelOption = "", kind: ChannelTypeOption = 2) -> Result:
+async def reports(admin: FailoverClient, where: ChannelOption = None, kind: ChannelTypeOption = 2) -> Result:
     """List the messages that users have reported.
 
     Each message is shown as it was when it was reported.
