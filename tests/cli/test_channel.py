@@ -1,10 +1,13 @@
+import asyncio
 from uuid import uuid4
 
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.ports import free_ports
+from tests.support.server import ServerProcess
 from wukong.cli.common.api_clients import FailoverClient
+from wukong.client import AdminClient
 from wukong.client.admin import HttpResponse
 
 
@@ -186,3 +189,12 @@ def test_delete_says_how_to_stop_the_users_of_a_channel_that_stays_open(
     assert on_node("send", name, "hello", "-u", name, "-t", kind).exit_code == 0
     on_node("moderate", "mute", name, "--in", name, "-t", kind)
     assert on_node("send", name, "hello", "-u", name, "-t", kind).exit_code == 1
+
+
+def test_create_says_that_it_lifts_a_send_ban(on_node: RunWukong, node: ServerProcess, name: str) -> None:
+    async def ban() -> None:
+        async with AdminClient(node.http_url) as admin:
+            await admin.create_channel(name, send_ban=True)
+
+    asyncio.run(ban())
+    assert ["send ban lifted" in on_node("channel", "create", name).stdout for _ in range(2)] == [True, False]
