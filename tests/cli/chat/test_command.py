@@ -91,3 +91,15 @@ def test_piped_input_is_sent_line_by_line(node: ServerProcess, tmp_path: Path, s
 
 def test_person_and_group_at_once_are_a_usage_error(wukong: RunWukong) -> None:
     assert wukong("chat", "--uid", "ann", "--to", "ben", "--group", "tea").exit_code == 2
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [("/group nowhere\nhello\n", "not sent"), ("hello\n", "choose a recipient"), ("x" * (2 << 20), "longer than")],
+    ids=["refused", "no recipient", "too long"],
+)
+def test_a_piped_chat_fails_if_a_line_is_not_sent(node: ServerProcess, text: str, words: str) -> None:
+    addresses = "--api", node.http_url, "--tcp", f"127.0.0.1:{node.tcp_port}"
+    command = [sys.executable, "-m", "wukong", "chat", "--uid", "ann", *addresses]
+    finished = subprocess.run(command, input=text, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    assert finished.returncode == 1 and words in finished.stdout, finished.stderr

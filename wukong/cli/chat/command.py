@@ -5,7 +5,7 @@ from typing import Annotated
 import typer
 
 from wukong.cli.common.options import DEFAULT_API, Api, Tcp, Token, UserToken
-from wukong.cli.common.output import run, warn
+from wukong.cli.common.output import EXIT_REFUSED, is_interactive, run, warn
 
 
 def chat(
@@ -25,7 +25,7 @@ def chat(
     """Chat with a user or in a group from the terminal.
 
     Incoming messages appear while you type. Enter /help to list the chat commands. Piped input is sent as one message
-    per line.
+    per line, and the exit status is 1 if a line could not be sent.
 
     After a reconnect, missed messages are fetched over the HTTP API. You can chat without access to the API, but missed
     messages, edits and recalls are then unavailable.
@@ -46,7 +46,7 @@ def chat(
     from wukong.cli.common.api_clients import LocalAdminClient, client_addresses
     from wukong.client import ApiError, ChannelType, HttpSyncProvider, connect
 
-    async def chat_until_quit() -> None:
+    async def chat_until_quit() -> ChatSession:
         async with LocalAdminClient(api, token) as admin:
             has_api = True
             try:
@@ -74,7 +74,9 @@ def chat(
                 on_event=session.on_event,
             ) as client:
                 await session.run(client)
+            return session
 
     # The chat shows changes of the connection itself.
     logging.getLogger("wukong.client").setLevel(logging.CRITICAL)
-    run(chat_until_quit())
+    if run(chat_until_quit()).has_lost_input and not is_interactive():
+        raise typer.Exit(EXIT_REFUSED)

@@ -45,6 +45,8 @@ class ChatSession:
         self._terminal = terminal
         self._uid = uid
         self._admin = admin
+        self.has_lost_input = False
+        """Whether a line was neither sent nor recognized as a command."""
         self._channel_id = ""
         self._channel_type = int(ChannelType.PERSON)
         self._streams = MessageStreams()
@@ -135,7 +137,7 @@ class ChatSession:
         return f"{_format_time(message.timestamp)} {sender}: {mark}{single_line(text)}"
 
     async def _read_input(self, client: Client) -> None:
-        while (line := await self._terminal.read_line()) is not None:
+        while (line := await self._read_line()) is not None:
             line = line.strip()
             if not line:
                 continue
@@ -146,7 +148,7 @@ class ChatSession:
                     return
                 continue
             if not self._channel_id:
-                self._terminal.show("choose a recipient first: /to UID or /group ID", "fault")
+                self._report_lost_input("choose a recipient first: /to UID or /group ID")
                 continue
             # Acquiring the semaphore here, not in the task, keeps messages in the order in which they were typed.
             await self._send_slots.acquire()
@@ -154,11 +156,22 @@ class ChatSession:
             self._send_tasks.add(task)
             task.add_done_callback(self._send_tasks.discard)
 
+    async def _read_line(self) -> str | None:
+        try:
+            return await self._terminal.read_line()
+        except ValueError as error:
+            self._report_lost_input(str(error))
+            return None
+
+    def _report_lost_input(self, text: str) -> None:
+        self.has_lost_input = True
+        self._terminal.show(text, "fault")
+
     async def _send(self, client: Client, channel_id: str, channel_type: int, text: str) -> None:
         try:
             sent = await client.send(channel_id, channel_type, text_payload(text))
         except (ClientError, ValueError) as error:
-            self._terminal.show(f"not sent: {single_line(text)} -- {single_line(explain_error(error)[0])}", "fault")
+            self._report_lost_input(f"not sent: {single_line(text)} -- {single_line(explain_error(error)[0])}")
         else:
             target = f"{'> ' if channel_type == ChannelType.PERSON else '#'}{single_line(channel_id)}"
             sender = f"{_format_time(time.time())} {single_line(self._uid)} {target}"
@@ -192,7 +205,7 @@ class ChatSession:
             case "add", [_, *_]:
                 await self._with_api(lambda admin: self._add(admin, arguments))
             case _:
-                self._terminal.show(f"/{' '.join(parts)}: no such command; /help lists the commands", "fault")
+                self._report_lost_input(f"/{' '.join(parts)}: no such command; /help lists the commands")
         return True
 
     async def _with_api(self, action: Callable[[AdminClient], Awaitable[None]]) -> None:
