@@ -159,6 +159,18 @@ async def test_users_and_devices_are_listed_without_their_tokens(api: Api) -> No
     assert [user["uid"] for user in (await api.get("/cluster/users?offset_uid=a"))["data"]] == ["c"]
 
 
+@pytest.mark.parametrize("limit", [1, 2, 4])
+async def test_pages_of_devices_skip_no_device(api: Api, limit: int) -> None:
+    devices = [(uid, flag) for uid in "abc" for flag in range(3)]
+    for uid, flag in devices:
+        await api.post("/user/token", {"uid": uid, "token": "t", "device_flag": flag})
+    listed, page = [], {"more": 1}
+    while page["more"]:
+        page = await api.get(f"/cluster/devices?limit={limit}&offset_uid={listed[-1][0] if listed else ''}")
+        listed += [(each["uid"], each["device_flag"]) for each in page["data"]]
+    assert listed == devices
+
+
 async def test_conversations_are_listed(api: Api) -> None:
     await create_group(api)
     found = await api.get("/cluster/conversations?uid=b")

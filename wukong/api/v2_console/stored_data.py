@@ -43,6 +43,8 @@ MASK = "******"
 _MEMBERS_PAGE = 1_000
 _MAX_CHANNELS = 10_000
 _MAX_TYPE = 255
+# Of one user: one for each device flag.
+_MAX_DEVICES = 256
 
 _TYPE_FORMATS = {PERSON: "个人", GROUP: "群组", CUSTOMER_SERVICE: "客服", COMMUNITY: "社区", INFO: "资讯", DATA: "数据"}
 _FLAG_FORMATS = {0: "APP", 1: "WEB", 2: "PC"}
@@ -224,11 +226,19 @@ class StoredDataRoutes:
 
     @get("/cluster/devices", has_cors=False)
     async def devices(self, query: DevicesQuery) -> dict[str, Any]:
-        """List devices."""
+        """List devices.
+
+        Without `uid`, a page can exceed `limit`, because it contains all devices of its last user.
+        """
         self._nodes.resolve(query.node_id)
         entries, more = await self._full_scan.find_devices(
             uid=query.uid, device_flag=query.device_flag, limit=query.limit, after_uid=query.offset_uid
         )
+        if more and not query.uid:
+            # The next page starts with the next user.
+            last = entries[-1].device
+            own, _ = await self._full_scan.find_devices(uid=last.uid, device_flag=query.device_flag, limit=_MAX_DEVICES)
+            entries += [each for each in own if each.device.device_flag > last.device_flag]
         return {"total": len(entries), "more": int(more), "data": [_device(entry) for entry in entries]}
 
     @get("/cluster/conversations", has_cors=False)
