@@ -114,6 +114,21 @@ async def test_a_file_is_missing_only_for_the_message_that_names_it(api: Api) ->
 
 
 @pytest.mark.parametrize(
+    "wrong",
+    [
+        {"message_seq": -1},
+        {"message_seq": 2**64},
+        {"channel_type": -1},
+        {"channel_type": 256},
+        {"channel_id": "g" * 2**16},
+    ],
+)
+async def test_a_file_with_a_value_out_of_range_is_rejected(api: Api, wrong: dict[str, object]) -> None:
+    file = {"file": "wkfile" + "0" * 36, "channel_id": "g", "channel_type": 2, "message_seq": 1}
+    assert (await api.call("POST", "/restore/files", {"files": [file | wrong]})).status == 400
+
+
+@pytest.mark.parametrize(
     "channel",
     [ChannelId(3, ""), ChannelId(6, " "), stored_channel("b" * 32_767, 1, "a")],
     ids=["empty", "blank", "long"],
