@@ -418,8 +418,9 @@ async def test_charts_of_a_hanging_node_do_not_show_other_nodes(visit: Visit) ->
     await expect(memory).to_have_text(re.compile("–"))
 
 
-async def test_creating_an_existing_channel_changes_nothing(api: Api, page: Page) -> None:
-    await api.post("/channel", {"channel_id": "quiet", "channel_type": 2, "ban": 1, "subscribers": ["ida"]})
+@pytest.mark.parametrize(("flag", "state"), [("ban", "banned"), ("disband", "disbanded")])
+async def test_creating_an_existing_channel_changes_nothing(api: Api, page: Page, flag: str, state: str) -> None:
+    await api.post("/channel", {"channel_id": "quiet", "channel_type": 2, flag: 1, "subscribers": ["ida"]})
     await open_page(page, "channels")
     await page.get_by_role("button", name="Create a channel").click()
     await page.get_by_role("dialog").get_by_label("Channel id").fill("quiet")
@@ -427,7 +428,7 @@ async def test_creating_an_existing_channel_changes_nothing(api: Api, page: Page
     await expect(page.get_by_role("alert")).to_have_text("The channel quiet already exists.")
     await page.keyboard.press("Escape")
     await open_page(page, "channels?id=quiet&type=2")
-    await expect(page.get_by_text("banned")).to_be_visible()
+    await expect(page.get_by_text(state)).to_be_visible()
 
 
 async def test_retention_limits_below_one_mebibyte_can_be_edited(api: Api, page: Page) -> None:

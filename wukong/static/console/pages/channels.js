@@ -27,9 +27,8 @@ function askCreate() {
       <${Field} label=${t("Members")} name="uids" hint=${t("uids separated by spaces or commas; may be empty.")} />`,
     confirm: t("Create"),
     action: async ({ id, type, uids }) => {
-      const found = await fetchChannel(id, type);
-      // Creating it again would lift a ban.
-      if (found && !found.disband) throw new Error(t("The channel {id} already exists.", { id }));
+      // Creating it again would lift a ban, or reopen a disbanded channel.
+      if (await fetchChannel(id, type)) throw new Error(t("The channel {id} already exists.", { id }));
       await post("/channel", { channel_id: id, channel_type: Number(type), subscribers: parseUids(uids) });
       openPage("channels", { id, type });
     },
