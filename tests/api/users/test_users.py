@@ -100,9 +100,11 @@ async def test_a_device_that_quits_is_logged_out_with_or_without_a_token(flag: i
 async def test_a_logout_without_a_device_flag_says_that_it_affects_only_apps(api: Api) -> None:
     for flag in (0, 1):
         await api.stack.connect("u", flag + 1, flag=flag)
-    assert '"device_flag": -1' in (await api.call("POST", "/user/device_quit", {"uid": "u"})).headers[HINT_HEADER]
+    response = await api.call("POST", "/user/device_quit", {"uid": "u"})
+    assert '"device_flag": -1' in response.headers[HINT_HEADER.lower()]
     assert [kick.session for kick in kicks(api)] == [1]
-    assert HINT_HEADER not in (await api.call("POST", "/user/device_quit", {"uid": "u", "device_flag": 0})).headers
+    response = await api.call("POST", "/user/device_quit", {"uid": "u", "device_flag": 0})
+    assert HINT_HEADER.lower() not in response.headers
 
 
 async def test_a_user_with_hundreds_of_sessions_is_logged_out_of_all_in_slices() -> None:
