@@ -1,8 +1,6 @@
 """Imports from a fake old server with generated data into the API over an in-memory replica."""
 
 import asyncio
-import contextlib
-import itertools
 import time
 from collections.abc import AsyncIterator
 from functools import partial
@@ -575,10 +573,10 @@ async def test_the_limit_of_conversations_includes_those_that_are_not_copied(
 COMMANDS = (2, "g____cmd")
 
 
-def add_commands(data: OldData, count: int, log: tuple[int, str] = COMMANDS) -> None:
+def add_commands(data: OldData, count: int) -> None:
     for _ in range(count):
-        message_id = (1 << 51) + len(data.log.get(log, []))
-        data.append(log, "", b"c", number="", second=1_760_000_000, message_id=message_id)
+        message_id = (1 << 51) + len(data.log.get(COMMANDS, []))
+        data.append(COMMANDS, "", b"c", number="", second=1_760_000_000, message_id=message_id)
 
 
 async def waiting_counts(sides: Sides, *uids: str) -> list[int]:
@@ -586,36 +584,42 @@ async def waiting_counts(sides: Sides, *uids: str) -> list[int]:
 
 
 class FlakyServer(OldServer):
-    """Refuses one request, the one with the number `refused_number`, counted from 0."""
+    """Answers the first request whose URL contains `url_part` with `status`."""
 
-    refused_number = -1
+    url_part, status = "", 400
 
     @web.middleware
     async def _middleware(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        self.refused_number -= 1
-        return web.Response(status=400) if self.refused_number == -1 else await handler(request)
+        if not self.url_part or self.url_part not in request.path_qs:
+            return await handler(request)
+        self.url_part = ""
+        return web.Response(status=self.status)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("url_part", "status"),
+    [
+        ("/channel/messagesync", 400),
+        ("/conversation/channels", 400),
+        ("uid=left", 400),
+        ("uid=member", 404),
+        ("offset_message_seq=2", 400),
+    ],
+)
 async def test_no_failed_request_makes_the_next_run_lose_commands(
-    sides: Sides, monkeypatch: pytest.MonkeyPatch
+    sides: Sides, monkeypatch: pytest.MonkeyPatch, url_part: str, status: int
 ) -> None:
     monkeypatch.setattr(old_server, "FIRST_PAGE_MESSAGES", 2)
-    for number in itertools.count():
-        # Each round has its own names, so that all rounds can share the new server.
-        group, reader, member, left = (f"{name}{number}" for name in ("g", "reader", "member", "left"))
-        data, log = OldData(), (2, f"{group}____cmd")
-        add_commands(data, 3, log)
-        data.members, data.talks = {(2, group): [member, reader]}, {reader: {}, left: {}}
-        data.seats = {log: {reader: 2, member: 0, left: 1}}
-        async with FlakyServer(data) as old:
-            old.refused_number = number
-            with contextlib.suppress(ApiRefused):
-                assert not (await sides.run(old, state=group)).is_equal or old.refused_number >= 0
-            if old.refused_number >= 0:
-                break
-            assert (await sides.run(old, state=group)).is_equal
-        assert await waiting_counts(sides, reader, member, left) == [1, 3, 2], number
+    data = OldData()
+    add_commands(data, 3)
+    data.members, data.talks = {(2, "g"): ["member", "reader"]}, {"reader": {}, "left": {}}
+    data.seats = {COMMANDS: {"reader": 2, "member": 0, "left": 1}}
+    async with FlakyServer(data) as old:
+        old.url_part, old.status = url_part, status
+        assert not (await sides.run(old)).is_equal
+        assert (await sides.run(old)).is_equal
+    assert await waiting_counts(sides, "reader", "member", "left") == [1, 3, 2]
 
 
 @pytest.mark.slow
