@@ -97,10 +97,11 @@ async def test_a_device_that_quits_is_logged_out_with_or_without_a_token(flag: i
         assert len(await api.post("/user/onlinestatus", ["u", "v"])) == 9 - len(gone)
 
 
-async def test_a_logout_without_a_device_flag_says_that_it_affects_only_apps(api: Api) -> None:
+@pytest.mark.parametrize("fields", [{}, {"device_flag": None}])
+async def test_a_logout_without_a_device_flag_says_that_it_affects_only_apps(api: Api, fields: dict[str, None]) -> None:
     for flag in (0, 1):
         await api.stack.connect("u", flag + 1, flag=flag)
-    response = await api.call("POST", "/user/device_quit", {"uid": "u"})
+    response = await api.call("POST", "/user/device_quit", {"uid": "u", **fields})
     assert '"device_flag": -1' in response.headers[HINT_HEADER.lower()]
     assert [kick.session for kick in kicks(api)] == [1]
     response = await api.call("POST", "/user/device_quit", {"uid": "u", "device_flag": 0})

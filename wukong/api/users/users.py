@@ -53,7 +53,9 @@ class TokenBody(msgspec.Struct):
 
 class QuitBody(msgspec.Struct):
     uid: Annotated[str, Required("uid of the user to log out")] = ""
-    device_flag: Annotated[Int | None, "Kind of device: 0 app (the default), 1 web, 2 PC; -1: all"] = None
+    device_flag: Annotated[Int | msgspec.UnsetType, "Kind of device: 0 app (the default), 1 web, 2 PC; -1: all"] = (
+        msgspec.UNSET
+    )
 
 
 class UidsBody(msgspec.Struct):
@@ -114,7 +116,7 @@ class Users:
             await self._slots.execute_until_done(check_id(body.uid), QuitDevices(body.uid, flags))
         if body.device_flag == ALL_DEVICES:
             await end_download_keys(self._slots, body.uid)
-        return ok_with_hint(_ONLY_APPS if body.device_flag is None else "")
+        return ok_with_hint(_ONLY_APPS if body.device_flag is msgspec.UNSET else "")
 
     @post("/user/onlinestatus", example=["alice", "bob"], coded_errors=(503,), is_routine=True, can_repeat=True)
     async def list_online(self, body: list[str], query: OnlineQuery) -> Iterator[OnlineShape] | Ok:
