@@ -1,12 +1,15 @@
 """Routes for device tokens, logouts, online status and system accounts."""
 
+import asyncio
 from typing import Any
 
 import pytest
 
 from tests.api.calls import OK, Api
 from tests.support.stack import Stack
+from wukong.api.http.route import HINT_HEADER
 from wukong.channel.commands import OpenSession, UpdateSystemUids
+from wukong.channel.permissions import is_system
 from wukong.channel.schema.effects import SessionEnded
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
@@ -94,6 +97,17 @@ async def test_a_device_that_quits_is_logged_out_with_or_without_a_token(flag: i
         assert len(await api.post("/user/onlinestatus", ["u", "v"])) == 9 - len(gone)
 
 
+@pytest.mark.parametrize("fields", [{}, {"device_flag": None}])
+async def test_a_logout_without_a_device_flag_says_that_it_affects_only_apps(api: Api, fields: dict[str, None]) -> None:
+    for flag in (0, 1):
+        await api.stack.connect("u", flag + 1, flag=flag)
+    response = await api.call("POST", "/user/device_quit", {"uid": "u", **fields})
+    assert '"device_flag": -1' in response.headers[HINT_HEADER.lower()]
+    assert [kick.session for kick in kicks(api)] == [1]
+    response = await api.call("POST", "/user/device_quit", {"uid": "u", "device_flag": 0})
+    assert HINT_HEADER.lower() not in response.headers
+
+
 async def test_a_user_with_hundreds_of_sessions_is_logged_out_of_all_in_slices() -> None:
     async with Api(await Stack().start()) as api:
         for number in range(1, 251):
@@ -171,3 +185,11 @@ async def test_more_system_accounts_than_the_limit_in_total_are_refused(api: Api
         await change(api, "add", [f"{part}-{n:01000}" for n in range(250)])
     assert "1024 KiB" in await api.refused("/user/systemuids_add", {"uids": [f"4-{n:01000}" for n in range(250)]})
     assert len(await api.get("/user/systemuids")) == 1_000
+
+
+async def test_accounts_of_a_former_data_source_can_be_removed_and_forgotten(api: Api) -> None:
+    await api.stack.use_cases.users.set_datasource_system_uids(["a", "b", "c", "kept"])
+    await asyncio.gather(*(api.post("/user/systemuids_remove", {"uids": [uid]}) for uid in "ab"))
+    await api.post("/user/forget", {"uid": "c"})
+    state = api.stack.use_cases.slots.local_state("g")
+    assert [uid for uid in ("a", "b", "c", "kept") if is_system(state, uid)] == ["kept"]

@@ -141,6 +141,8 @@ class LogSummary(msgspec.Struct):
     log_format: int = 0
     idempotency_retention_ms: int = 0
     """The fields from `count` to this one are 0 from servers before version 0.7."""
+    has_own_messages: bool = False
+    """Always False from servers before version 0.14."""
     members: int = 0
     members_digest: str = ""
     changes: dict[str, int] = {}
@@ -261,6 +263,10 @@ class Transfer(ABC):
         for batch in slices(uids, REQUEST_UIDS):
             await self._put("/import/channel", **channel_fields(channel), members=batch)
 
+    async def _remove_members(self, channel: ChannelId, uids: list[str]) -> None:
+        for batch in slices(uids, REQUEST_UIDS):
+            await self._put("/channel/subscriber_remove", **channel_fields(channel), subscribers=batch)
+
     async def _put_conversations(
         self,
         channel: ChannelId,
@@ -296,14 +302,15 @@ class Transfer(ABC):
 
         They were added for their command messages, or have left since an earlier pass.
         """
-        channel, uids_to_remove = item
-        for uids in slices(uids_to_remove, REQUEST_UIDS):
-            try:
-                await self._put("/channel/subscriber_remove", **channel_fields(channel), subscribers=uids)
-            except ApiRefused as refusal:
-                if is_unauthorized(refusal):
-                    raise
-                # The comparison reports members who could not be removed.
+        channel, uids = item
+        try:
+            await self._remove_members(channel, uids)
+        except ApiRefused as refusal:
+            if is_unauthorized(refusal):
+                raise
+            # The comparison reports members who could not be removed, and the next pass tries again.
+        else:
+            self.state.clear_former_members(channel)
 
     async def _copy_tokens(self, *, are_listed: bool = True) -> tuple[int, list[Difference]]:
         """Copy the device tokens. Returns how many are equal on both servers, and the differences."""
@@ -405,6 +412,21 @@ async def fetch_summary(server: RetryingClient, channel: ChannelId, *, limit: in
             # Retention has deleted the rest.
             summary.changes.setdefault("deleted", summary.seq + 1)
             return summary
+
+
+async def find_used_channels(
+    server: RetryingClient, logs: Iterable[ChannelId], progress: ImportProgress
+) -> list[ChannelId]:
+    """Return the channels of these logs that have messages of their own on the new server."""
+    channels, used = set(map(without_suffix, logs)), []
+
+    async def check(channel: ChannelId) -> None:
+        if (await fetch_summary(server, channel, limit=0)).has_own_messages:
+            used.append(channel)
+
+    progress.start_stage("checking the new server", len(channels))
+    await process_concurrently(channels, check, progress.advance)
+    return sorted(used)
 
 
 def find_refused_ids(logs: Iterable[ChannelId]) -> list[Difference]:
