@@ -1,6 +1,7 @@
 """Texts are split in the same way for the index and for searches."""
 
 import random
+import unicodedata
 
 import pytest
 
@@ -16,6 +17,11 @@ FOUND = [
     ("내일 학교에서 만나요", "학교"),
     ("พรุ่งนี้ไปตลาด", "ตลาด"),
     ("कल मिलते हैं", "मिलते"),
+    ("बहुत धन्यवाद।", "धन्यवाद"),
+    ("बहुत धन्यवाद", "धन्यवाद।"),
+    ("আমার নাম রাহুল\u09f7", "রাহুল"),
+    ("দাম ৳৫০০", "৫০০"),
+    ("בית\u05beספר", "ספר"),
     ("Straße gesperrt", "STRASSE"),
     ("call me: ＡＢＣ", "abc"),
     ("café", "cafe\u0301"),
@@ -64,6 +70,12 @@ def test_other_words_are_not_found(text: str, asked: str) -> None:
 def test_punctuation_has_no_terms(text: str) -> None:
     assert parse_query(text).is_empty
     assert index_terms(text) == ""
+
+
+@pytest.mark.slow
+def test_the_punctuation_of_every_script_separates_words() -> None:
+    for sign in (chr(code) for code in range(0x20000) if unicodedata.category(chr(code))[0] == "P"):
+        assert {"one", "two"} <= set(index_terms(f"one{sign}two").split()), ascii(sign)
 
 
 @pytest.mark.slow

@@ -23,6 +23,11 @@ _UNSPACED: Final = (
 )
 _EMOJI_SELECTOR: Final = "\ufe0f"
 """Follows a character that is to be shown as an emoji. Not every app writes it."""
+_SIGNS_TO_SPACES: Final = {
+    code: " " for code in range(0x0591, 0x0E00) if unicodedata.category(chr(code))[0] in "PS"
+} | str.maketrans({"\u06dd": " ", "\u09f7": " "})
+"""Punctuation and symbols within the ranges of _MARKS and _ACCENTS, such as the full stop of Hindi, separate words. So
+do the end of an Arabic verse and a Bengali numeral that is often typed as a full stop."""
 # Vowel signs and accents, which Python does not count as letters.
 _MARKS: Final = "\u0300-\u036f\u0591-\u05c7\u0610-\u061a\u064b-\u065f\u0670\u06d6-\u06ed\u0900-\u0dff"
 # Marks that people leave out when they search: accents, Hebrew and Arabic vowels. Not the breve of й and ў, which are
@@ -42,7 +47,8 @@ def normalize(text: str) -> str:
     if text.isascii():
         return text.lower()
     text = unicodedata.normalize("NFKD", text.replace(_EMOJI_SELECTOR, "")).casefold()
-    return unicodedata.normalize("NFKC", _ACCENTS.sub("", text).translate(_PLAIN_LETTERS))
+    text = _ACCENTS.sub("", text.translate(_SIGNS_TO_SPACES))
+    return unicodedata.normalize("NFKC", text.translate(_PLAIN_LETTERS))
 
 
 class ParsedQuery(NamedTuple):
