@@ -34,6 +34,17 @@ test("an incomplete channel, and a number that would become null, are rejected",
   assert.deepEqual(requests, []);
 });
 
+test("a search always has a text, without which it would list chats that the user has left", async (context) => {
+  const { api, requests } = serve(context, () => ({ messages: [] }));
+  for (const text of [undefined, "", "noon"]) {
+    await api.getMessageSearch({ uid: "ann", text });
+  }
+  assert.deepEqual(
+    requests.map(({ path }) => path),
+    ["", "", "noon"].map((text) => `/message/search?uid=ann&text=${text}`),
+  );
+});
+
 test("an empty filter deletes nothing, but an omitted or null one selects everything", async (context) => {
   const { api, requests } = serve(context, () => ({ ...OK, erased: 0, retired: 0, events: 0, cursor: "" }));
   for (const [method, body, filter] of [

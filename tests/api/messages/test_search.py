@@ -6,12 +6,13 @@ from urllib.parse import urlencode
 
 import pytest
 
-from tests.api.calls import Api, read_pages
+from tests.api.calls import Api, create_group, read_pages, send
 from tests.support.stack import START_MS, Stack
 from wukong.api.messages import search
-from wukong.channel.commands import ChannelInfo, PutChannel
+from wukong.channel.commands import CONVERSATION_OP_CLEAR, ChannelInfo, PutChannel, SendMessage, UpdateConversation
 from wukong.channel.schema.ids import ChannelId, person_id
-from wukong.constants import GROUP, PERSON
+from wukong.client import AdminClient
+from wukong.constants import AGENT, GROUP, PERSON, ChannelType
 from wukong.limits import HOUR_MS
 
 START_S = START_MS // 1000
@@ -93,6 +94,60 @@ async def test_messages_with_times_of_a_wrong_clock_are_found_once(limit: int) -
         for query in ({"channel_id": "g"}, {"uid": "user0"}, {"client_msg_no": "no"}):
             found, _ = await search_all(api, limit=limit, **query)
             assert found == [("g", seq) for seq in range(6, 0, -1)]
+
+
+async def found_seqs(api: Api, uid: str, channel: dict[str, Any]) -> tuple[list[int], list[int]]:
+    """The seqs that an operator's list has of a user, and those that the SDK finds for them without words."""
+    listed, _ = await search_all(api, uid=uid, **channel)
+    assert (await search_all(api, uid=uid))[0] in (listed, [])
+    async with AdminClient(api.url(""), token=api.own_token) as admin:
+        found, everywhere = [(await admin.search("", uid=uid, **where)).messages for where in (channel, {})]
+    assert everywhere in (found, [])
+    return [seq for _, seq in listed], [each.message_seq for each in found]
+
+
+@pytest.mark.parametrize("kind", list(ChannelType))
+async def test_a_stranger_finds_nothing_without_words_even_after_marking_the_chat_as_read(api: Api, kind: int) -> None:
+    channel = ChannelId(kind, person_id("a", "b") if kind in (PERSON, AGENT) else "g")
+    where = {"channel_id": channel.id, "channel_type": int(kind)}
+    await api.stack.execute(channel.id, SendMessage(channel, False, "a", b"{}", "no", trusted=True))
+    assert await found_seqs(api, "eve", where) == ([], [])
+    api.stack.clock.ms += 1_000
+    await api.stack.execute(channel.id, UpdateConversation(channel, "eve", CONVERSATION_OP_CLEAR))
+    assert await found_seqs(api, "eve", where) == ([], [])
+    assert len((await search_all(api, uid="", **where))[0]) == 1
+
+
+@pytest.mark.parametrize(
+    ("path", "fields", "listed", "found"),
+    [
+        ("/conversations/clearUnread", {"uid": "b"}, [3, 2, 1], [3, 2, 1]),
+        ("/conversations/delete", {"uid": "b"}, [3, 2, 1], [3]),
+        ("/message/erase", {"message_seq": 2}, [3, 2, 1], [3, 1]),
+        ("/channel/blacklist_add", {"uids": ["b"]}, [3, 2, 1], []),
+        ("/channel/subscriber_remove", {"subscribers": ["b"]}, [2, 1], []),
+        ("/channel", {"subscribers": ["a"], "reset": 1}, [2, 1], []),
+        ("/channel/rules", {"history": "joined"}, [3, 2], [3, 2]),
+    ],
+)
+async def test_an_empty_text_hides_what_words_hide_and_an_operators_list_ends_when_the_user_left(
+    api: Api, path: str, fields: dict[str, Any], listed: list[int], found: list[int]
+) -> None:
+    where = {"channel_id": "g", "channel_type": GROUP}
+    for member in "ab":
+        await create_group(api, member)
+        await send(api)
+    await api.post(path, where | fields)
+    await send(api)
+    assert await found_seqs(api, "b", where) == (listed, found)
+
+
+async def test_a_former_member_of_a_live_channel_finds_no_later_message(api: Api) -> None:
+    where = {"channel_id": "g", "channel_type": int(ChannelType.LIVE)}
+    await create_group(api, "a", "b", **where)
+    await api.post("/channel/subscriber_remove", {**where, "subscribers": ["b"]})
+    await send(api, **where)
+    assert [await found_seqs(api, uid, where) for uid in "ab"] == [([1], [1]), ([], [])]
 
 
 async def test_a_chat_of_two_is_found_with_its_uids_in_any_order(api: Api, stack: Stack) -> None:

@@ -51,6 +51,17 @@ async def test_a_user_finds_messages_as_the_plugin_would_answer(api: Api) -> Non
     assert (second["total"], [each["channel_id"] for each in second["messages"]]) == (2, ["lunch"])
 
 
+async def test_the_search_of_all_users_is_limited_by_a_uid_and_keeps_stored_ids(api: Api) -> None:
+    async def found_ids(**fields: object) -> list[str]:
+        answer = await api.post("/plugins/wk.plugin.search/search", {"payload": {"content": "words"}, **fields})
+        return [each["channel_id"] for each in answer["messages"]]
+
+    assert await found_ids(uid="bob") == await found_ids() == ["bob@alice", "lunch"]
+    assert await found_ids(uid="eve") == await found_ids(uid="eve", channel_id="bob@alice", channel_type=1) == []
+    for name in ("alice", "alice@bob"):
+        assert await found_ids(uid="bob", channel_id=name, channel_type=1) == ["bob@alice"]
+
+
 async def test_a_payload_with_a_huge_number_fails_no_search(api: Api) -> None:
     payload = base64.b64encode(b'{"type": 1, "content": "far", "n": 1e999}').decode()
     await send(api, channel_id="lunch", from_uid="alice", payload=payload)

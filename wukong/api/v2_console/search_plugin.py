@@ -66,24 +66,25 @@ class SearchPlugin:
             return await self._plugins.forward(request, _PLUGIN, "/usersearch")
         if not body.uid and self._text_search.is_on:
             raise RequestRefused("uid is empty", status=502, code=502)
-        return await self._answer(body, check_id(body.uid))
+        return await self._answer(body, body.uid)
 
     @post("/plugins/wk.plugin.search/search", is_change=False)
     async def search(self, body: PluginSearchBody, request: web.Request) -> dict[str, Any] | web.Response:
-        """Search the messages of all users."""
+        """Search the messages of all users, or with `uid` those that the user may read. Channels have stored ids."""
         if self._plugins.is_installed(_PLUGIN):
             return await self._plugins.forward(request, _PLUGIN, "/search")
         return await self._answer(body, "")
 
-    async def _answer(self, body: PluginSearchBody, uid: str) -> dict[str, Any]:
+    async def _answer(self, body: PluginSearchBody, viewer: str) -> dict[str, Any]:
+        """Search for a request. viewer: the user as whom it names channels; empty for stored ids."""
         if not self._text_search.is_on:
             raise RequestRefused(NOT_FOUND, code=404)
         started_at = time.monotonic()
         limit = body.limit if 0 < body.limit <= _MAX_FOUND else _DEFAULT_LIMIT
         first = (max(body.page, 1) - 1) * limit
-        words = body.payload.content
+        words, uid = body.payload.content, check_id(body.uid)
         channel = None
-        if body.channel_id and uid:
+        if body.channel_id and (viewer or (uid and "@" not in body.channel_id)):
             channel = stored_channel(body.channel_id, body.channel_type, uid)
         elif body.channel_id:
             channel = channel_from_stored_id(body.channel_id, body.channel_type)
@@ -99,7 +100,7 @@ class SearchPlugin:
             "total": len(hits),
             "limit": limit,
             "page": body.page,
-            "messages": [self._shape(hit, uid, words if is_marked else "") for hit in hits[first : first + limit]],
+            "messages": [self._shape(hit, viewer, words if is_marked else "") for hit in hits[first : first + limit]],
         }
 
     async def _find(self, query: TextQuery, body: PluginSearchBody, needed_count: int) -> list[Hit]:
