@@ -2,6 +2,7 @@
 
 import asyncio
 from base64 import b64encode
+from collections.abc import Collection
 from typing import Any
 
 import pytest
@@ -14,7 +15,7 @@ from wukong.api.admin import erasing, retention, retention_runs
 from wukong.api.data.channel_runs import ChannelRun
 from wukong.api.data.full_scan import MessageQuery
 from wukong.api.data.resumable_work import RunPosition, parse_cursor
-from wukong.channel.commands import EraseMessages, ImportMessages, TrimMessages
+from wukong.channel.commands import EraseMessages, ImportMessages, PutRetention, RetentionPolicy, TrimMessages
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND, message_size_bytes
 from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.schema.effects import Message
@@ -239,6 +240,33 @@ async def test_a_run_without_time_still_makes_progress(api: Api, monkeypatch: py
     assert (first["retired"], bool(first["cursor"])) == (MESSAGES_PER_COMMAND, True)
     assert await run(api, G) == (MESSAGES_PER_COMMAND - 1, 1)
     assert await api.post("/erase", {"uid": "alice"}) == {"erased": 0, "cursor": "1..0.0"}
+
+
+@pytest.mark.parametrize("limit", ["days", "count", "bytes"])
+@pytest.mark.parametrize(
+    ("changed_id", "policy"),
+    [("", None), ("", RetentionPolicy(days=99)), ("g", RetentionPolicy())],
+    ids=["removed", "lengthened", "overridden"],
+)
+async def test_a_run_stops_after_its_batch_if_the_policy_changes_through_any_node(
+    api: Api, monkeypatch: pytest.MonkeyPatch, limit: str, changed_id: str, policy: RetentionPolicy | None
+) -> None:
+    stack = api.stack
+    monkeypatch.setattr(retention_runs, "first_removals", lambda state, channel, messages: messages[:2])
+    await write(api, 6)
+    await write(api, 6, flags=4)
+    stack.clock.ms += 2 * DAY_MS
+    await keep_type(api, 2, **{limit: 1})
+    barrier, changed_slot = stack.node.barrier, stack.node.slot(changed_id) if changed_id else 0
+
+    async def learn_of_change(slots: Collection[int], timeout_s: float) -> None:
+        """Another node has confirmed the change after the first batch, and only a barrier brings it here."""
+        if stack.commands(TrimMessages) and changed_slot in slots:
+            await stack.execute(changed_slot, PutRetention(ChannelId(2, changed_id), policy))
+        await barrier(slots, timeout_s)
+
+    monkeypatch.setattr(stack.node, "barrier", learn_of_change)
+    assert await run(api, G) == (2, 1)
 
 
 def test_a_run_position_survives_its_cursor() -> None:

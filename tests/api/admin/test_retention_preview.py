@@ -1,5 +1,7 @@
 """GET /retention/kept: stored messages, and how many a policy would delete."""
 
+from urllib.parse import urlencode
+
 import pytest
 
 from tests.api.calls import Api
@@ -31,6 +33,19 @@ async def test_the_preview_of_a_policy_matches_what_it_deletes(api: Api, limits:
     assert (everything["kept"][0]["messages"], one_beyond(everything)) == (18, one_beyond(one))
     await keep_type(api, 2, **limits)
     assert await run(api) == (one["kept"][0]["beyond"], 1)
+
+
+@pytest.mark.parametrize("limits", [{"days": 1}, {"count": 1}, {"bytes": 60}])
+async def test_command_messages_are_counted_too(api: Api, limits: dict[str, int]) -> None:
+    for _ in range(3):
+        await write(api, 1, channel=OTHER, flags=4)
+        api.stack.clock.ms += DAY_MS
+        await write(api, 1)
+        await write(api, 1, flags=4)
+    (kept,) = (await api.get(f"/retention/kept?{urlencode(limits)}"))["kept"]
+    assert (kept["channels"], kept["messages"], kept["oldest"], kept["beyond_channels"]) == (2, 9, START_MS // 1000, 2)
+    await keep_type(api, 2, **limits)
+    assert await run(api) == (kept["beyond"], 1)
 
 
 def one_beyond(answer: dict[str, list[dict[str, int]]]) -> dict[str, int]:

@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -38,7 +38,7 @@ class KeptQuery(msgspec.Struct):
 class KeptShape(msgspec.Struct):
     channel_type: Annotated[int, CHANNEL_TYPE]
     channels: Annotated[int, "Number of channels of this type"] = 0
-    messages: Annotated[int, "Number of stored messages in them"] = 0
+    messages: Annotated[int, "Number of stored messages in them, including command messages"] = 0
     oldest: Annotated[int, "Time of the oldest message in unix seconds; 0: no message"] = 0
     beyond: Annotated[int, "Messages that the policy would delete, in channels without a policy of their own"] = 0
     beyond_channels: Annotated[int, "Channels in which the policy would delete messages"] = 0
@@ -47,6 +47,16 @@ class KeptShape(msgspec.Struct):
 class KeptListShape(msgspec.Struct):
     kept: Annotated[list[KeptShape], "One entry per channel type"]
     complete: Annotated[bool, "false: time ran out, and the counts are lower bounds"]
+
+
+class _StoredLog(NamedTuple):
+    """The stored messages, or command messages, of a channel."""
+
+    name: ChannelLog
+    first: int
+    last: int
+    first_s: int | None
+    """Time of the oldest message."""
 
 
 class RetentionPreview:
@@ -67,16 +77,18 @@ class RetentionPreview:
                 if now() > end_s:
                     complete = False
                     break
-                if head.last_seq < head.first_seq:
+                logs = self._stored_logs(channel, head, first_s)
+                if not logs:
                     continue
                 counts = counts_by_type.get(channel.type) or KeptShape(channel.type)
                 counts_by_type[channel.type] = counts
                 counts.channels += 1
-                counts.messages += head.last_seq - head.first_seq + 1
-                if first_s is not None:
-                    counts.oldest = min(counts.oldest or first_s, first_s)
+                for log in logs:
+                    counts.messages += log.last - log.first + 1
+                    if log.first_s is not None:
+                        counts.oldest = min(counts.oldest or log.first_s, log.first_s)
                 if query.channel_id or not has_own_policy:
-                    beyond = await self._beyond(channel, head, first_s, policy)
+                    beyond = sum([await self._beyond(log, policy) for log in logs])
                     counts.beyond += beyond
                     counts.beyond_channels += beyond > 0
         return KeptListShape([counts_by_type[kind] for kind in sorted(counts_by_type)], complete)
@@ -84,16 +96,12 @@ class RetentionPreview:
     async def _channels(
         self, query: KeptQuery, pace: TimeSlice
     ) -> AsyncGenerator[tuple[ChannelId, Head, int | None, bool], None]:
-        """Yield each channel with its head, the time of its oldest message, and whether it has its own policy."""
+        """Yield each channel with its head, the time of the message at its first seq, and if it has its own policy."""
         async for slot, page in self._head_pages(query):
             own = own_policies(self._slots.local_slot_state(slot), [channel for channel, _ in page])
             keys = [log_key(channel, head.first_seq, is_cmd=False) for channel, head in page]
             times_s = await read_timestamps(self._slots, slot, keys, pace)
             for (channel, head), first_s, policy in zip(page, times_s, own, strict=True):
-                if first_s is None and head.first_seq <= head.last_seq:
-                    # The log begins within a gap of an import.
-                    oldest = self._slots.local_messages(channel, head.first_seq, head.last_seq, limit=1)
-                    first_s = oldest[0].timestamp if oldest else None
                 yield channel, head, first_s, policy is not None
                 await pace.yield_if_expired()
 
@@ -107,14 +115,29 @@ class RetentionPreview:
         async for page in self._slots.scan_pages(channel_heads, PAGE_CHANNELS, channel_type=query.channel_type):
             yield page
 
-    async def _beyond(self, channel: ChannelId, head: Head, first_s: int | None, policy: RetentionPolicy) -> int:
-        """The number of a channel's messages that a policy would delete. first_s: time of the oldest message."""
-        first, last = head.first_seq, head.last_seq
+    def _stored_logs(self, channel: ChannelId, head: Head, first_s: int | None) -> list[_StoredLog]:
+        """Those of a channel's two logs that have messages. first_s: time of the normal message at its first seq."""
+        logs = []
+        for is_cmd, oldest_s in ((False, first_s), (True, None)):
+            first, last = head.ends(is_cmd=is_cmd)
+            if first > last:
+                continue
+            # Normal messages need this read only if they begin within a gap of an import.
+            if oldest_s is None:
+                oldest = self._slots.local_messages(channel, first, last, is_cmd=is_cmd, limit=1)
+                oldest_s = oldest[0].timestamp if oldest else None
+            logs.append(_StoredLog(ChannelLog(channel, is_cmd), first, last, oldest_s))
+        return logs
+
+    async def _beyond(self, log: _StoredLog, policy: RetentionPolicy) -> int:
+        """The number of a log's messages that a policy would delete."""
+        (channel, is_cmd), first, last, first_s = log
         upto = last - policy.count if policy.count else 0
         if policy.days and first_s is not None and first_s < (kept_s := oldest_kept_s(self._slots.now_ms, policy.days)):
             state, part = self._slots.local_state(channel.id), channel_part(channel)
-            upto = max(upto, last_matching_seq(state, part, first, last, lambda message: message.timestamp < kept_s))
+            last_old = last_matching_seq(state, part, first, last, lambda each: each.timestamp < kept_s, is_cmd=is_cmd)
+            upto = max(upto, last_old)
         if policy.bytes:
             # The time limit cannot interrupt a measurement, so a long log is measured at full speed.
-            upto = max(upto, await self._sizes.last_seq_over(ChannelLog(channel, False), policy.bytes, TimeSlice()))
+            upto = max(upto, await self._sizes.last_seq_over(log.name, policy.bytes, TimeSlice()))
         return max(0, upto - first + 1)

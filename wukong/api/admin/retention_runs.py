@@ -97,7 +97,7 @@ class RetentionRuns:
     async def _retire_channel(
         self, run: ChannelRun, channel: ChannelId, position: RunPosition
     ) -> tuple[int, RunPosition | None]:
-        policy = policy_in_force(self._slots.local_state(channel.id), self._slots.local_slot_state(0), channel)
+        policy = self._local_policy(channel)
         if policy is None or policy == RetentionPolicy():
             return 0, None
         total, budget = 0, run.budget
@@ -106,12 +106,12 @@ class RetentionRuns:
             # No cursor continues a measurement, so a request measures a long log at full speed.
             pace = TimeSlice() if budget.is_limited else run.pace
             upto = max(over_count, await self._sizes.last_seq_over(channel_log, policy.bytes, pace))
-            count, finished = await self._retire(channel_log, upto, budget)
+            count, finished = await self._retire(channel_log, upto, policy, budget)
             total += count
             while finished and (upto := self._beyond_days(channel_log, policy.days)):
                 if not budget.is_limited and self.is_clock_doubted():
                     break
-                count, finished = await self._retire(channel_log, upto, budget)
+                count, finished = await self._retire(channel_log, upto, policy, budget)
                 total += count
                 if not count:
                     break
@@ -119,13 +119,23 @@ class RetentionRuns:
                 return total, RunPosition(position.slot, channel_part(channel))
         return total, None
 
-    async def _retire(self, channel_log: ChannelLog, upto: int, budget: TimeBudget) -> tuple[int, bool]:
+    def _local_policy(self, channel: ChannelId) -> RetentionPolicy | None:
+        return policy_in_force(self._slots.local_state(channel.id), self._slots.local_slot_state(0), channel)
+
+    async def _retire(
+        self, channel_log: ChannelLog, upto: int, policy: RetentionPolicy, budget: TimeBudget
+    ) -> tuple[int, bool]:
+        """Delete messages up to a seq while a policy is in force. Returns their number, and False if the time is up."""
         channel, is_cmd = channel_log
         part = channel_part(channel)
         first = initial_first = self._seq_bounds(channel_log)[0]
         while first <= upto:
             if budget.is_spent:
                 return first - initial_first, False
+            # A long log takes minutes, in which an operator may correct the policy through any node.
+            await self._slots.catch_up_slot(*{0, self._slots.chat_of(channel)[0]})
+            if self._local_policy(channel) != policy:
+                break
             state = self._slots.local_state(channel.id)
             messages = messages_between(state, part, is_cmd=is_cmd, first=first, last=upto, limit=MESSAGES_PER_COMMAND)
             batch = first_removals(state, channel, messages)
