@@ -150,3 +150,19 @@ async def test_bots_need_the_new_log_format() -> None:
         answer = await api.call("POST", "/bot", {"uid": "helper", "url": URL})
         assert answer.status == 409 and "wukong cluster upgrade" in answer.body["msg"]
         assert await api.post("/bot/remove", {"uid": "helper"}) == OK
+
+
+async def test_the_slower_of_two_requests_that_add_a_bot_discards_none_of_its_questions(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slots, chat = api.stack.use_cases.slots, ChannelId(PERSON, person_id("alice", "helper"))
+
+    async def read_after_another_request() -> object:
+        monkeypatch.undo()
+        await api.post("/bot", {"uid": "helper", "url": URL})
+        await api.stack.client_sends(chat, "alice")
+        return await slots.read_all()
+
+    monkeypatch.setattr(slots, "read_all", read_after_another_request)
+    await api.post("/bot", {"uid": "helper", "url": URL})
+    assert len(list_questions(slots.local_state(chat.id), "helper", after_id=0, limit=9)) == 1

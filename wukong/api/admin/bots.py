@@ -144,6 +144,8 @@ class Bots:
         await self._slots.read_all()
         for slot in range(self._slots.slot_count):
             while page := list_questions(self._slots.local_slot_state(slot), uid, after_id=0, limit=LIST_SLICE_ROWS):
+                if uid in self._slots.local_slot_state(slot).bots:
+                    return  # another request has discarded the old questions and made the user a bot again
                 if not (await self._slots.execute_in_slot(slot, DiscardQuestions(uid, page[-1][0]))).count:
                     await self._cancel_answer(slot, uid, page[0][0])
 
