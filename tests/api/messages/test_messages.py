@@ -11,6 +11,7 @@ from tests.support.stack import Stack
 from wukong.api.data.channel_names import ChannelLog, fnv1a_64
 from wukong.api.messages.messages import Messages, new_client_msg_no
 from wukong.channel.commands import ChannelInfo, PutChannel, SendMessage
+from wukong.channel.permissions import SEND_BAN
 from wukong.channel.schema.effects import FanOut
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
@@ -19,7 +20,7 @@ from wukong.dispatch.latency_probes import LatencyProbes
 from wukong.errors import RequestRefused
 from wukong.limits import MAX_PAYLOAD_BYTES
 from wukong.pre_send_hooks.hook import PreSendHook
-from wukong.pre_send_hooks.messages import HookResult
+from wukong.pre_send_hooks.messages import STORE, HookRequest, HookResult
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 
 CANNOT_SEND = "无法处理发送消息请求！"
@@ -298,6 +299,41 @@ async def test_pre_send_hooks_check_messages_except_answers_to_a_hook_or_webhook
         for headers in ({}, {"X-Wukong-Id": "7"}):
             await api.call("POST", "/message/send", {**GROUP, "payload": PAYLOAD}, headers=headers)
     assert ([each.payload for each in stack.messages(G)], messages.sent_count) == ([b"***", b"hi"], 2)
+
+
+@pytest.mark.parametrize("fields", [{"header": COMMAND}, {"device_id": "____device"}])
+async def test_in_v3_a_sender_who_is_muted_while_a_hook_runs_stores_nothing(fields: dict[str, Any]) -> None:
+    async def mute_sender(request: HookRequest) -> HookResult:
+        await api.post("/user/mute", {**GROUP, "uid": "a"})
+        return STORE
+
+    stack = await Stack().start(Settings(format=NEWEST_FORMAT, api_version=3))
+    hooks = PreSendHooks(stack.clock)
+    hooks.add(PreSendHook("filter", FakeHookClient(mute_sender), stack.clock, timeout_ms=60_000, includes_api=True))
+    stack.use_cases.messages = Messages(stack.use_cases.slots, pre_send_hooks=hooks)
+    async with Api(stack) as api:
+        await create_group(api, "a", "b")
+        assert (await send(api, **fields)).get("reason") == SEND_BAN
+    assert not stack.effects_of(FanOut)
+
+
+@pytest.mark.parametrize(
+    ("path", "fields", "ignored"),
+    [
+        ("/message/send", {"no_persist": True}, "`no_persist`"),
+        ("/message/send", {"no_persist": 1, "sync_once": False, "client_msg_no": "7"}, ""),
+        ("/message/sendbatch", {"no_persist": 1}, "`no_persist`"),
+        ("/message/sendbatch", {"sync_once": 1}, "`sync_once`"),
+        ("/message/sendbatch", {"client_msg_no": 7}, "`client_msg_no`"),
+        ("/message/sendbatch", {"no_persist": 1, "header": {"no_persist": 1}, "client_msg_no": "7"}, ""),
+    ],
+)
+async def test_a_hint_names_a_field_that_had_no_effect(
+    api: Api, path: str, fields: dict[str, Any], ignored: str
+) -> None:
+    target = {"channel_id": "b", "channel_type": 1} if path == "/message/send" else {"subscribers": ["b"]}
+    answer = await api.call("POST", path, {**target, "from_uid": "a", "payload": "e30=", **fields})
+    assert (answer.status, answer.headers.get("x-wukong-hint", "").partition(" ")[0]) == (200, ignored)
 
 
 # -- traces --
