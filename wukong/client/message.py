@@ -50,7 +50,7 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     setting: int = 0
     topic: str = ""
     expire: int = 0
-    """Lifetime in seconds; 0 for no limit."""
+    """Seconds after which apps should hide the message; 0 for never. The server keeps it and still returns it."""
     synced: bool = False
     """Fetched by the sync provider, not received live."""
     version: int = 0

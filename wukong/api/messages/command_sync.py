@@ -48,7 +48,11 @@ class CommandSync:
 
     @post("/message/sync", example={"uid": "bob", "limit": 100}, is_routine=True)
     async def sync(self, body: SyncBody, dialect: Dialect) -> Iterator[MessageShape]:
-        """Get the command messages that a user has not acknowledged, in the order in which they were sent."""
+        """Get the command messages that a user has not acknowledged.
+
+        Each response is in the order of sending, and so are the messages of one channel across responses. A later
+        response can contain older messages of other channels.
+        """
         require(body.uid, "用户uid不能为空！")
         refuse_if(body.limit < 0, "limit不能为负数！")
         commands = await self._pages.read_page(check_id(body.uid), body.limit)
