@@ -9,7 +9,17 @@ import pytest
 from tests.api.calls import Api, create_group, read_pages, send
 from tests.support.stack import START_MS, Stack
 from wukong.api.messages import search
-from wukong.channel.commands import CONVERSATION_OP_CLEAR, ChannelInfo, PutChannel, SendMessage, UpdateConversation
+from wukong.channel.commands import (
+    CONVERSATION_OP_CLEAR,
+    ChannelInfo,
+    ImportConversations,
+    ImportedConversation,
+    ImportMessages,
+    PutChannel,
+    SendMessage,
+    UpdateConversation,
+)
+from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.client import AdminClient
 from wukong.constants import AGENT, GROUP, PERSON, ChannelType
@@ -148,6 +158,14 @@ async def test_a_former_member_of_a_live_channel_finds_no_later_message(api: Api
     await api.post("/channel/subscriber_remove", {**where, "subscribers": ["b"]})
     await send(api, **where)
     assert [await found_seqs(api, uid, where) for uid in "ab"] == [([1], [1]), ([], [])]
+
+
+async def test_an_operators_list_has_the_chat_of_an_imported_former_member(api: Api) -> None:
+    channel, where = ChannelId(GROUP, "g"), {"channel_id": "g", "channel_type": GROUP}
+    await api.stack.execute("g", ImportMessages(channel, False, [Message(1, 1, 0, 0, "a", "", START_S - 9, b"{}")]))
+    await api.stack.execute("g", ImportConversations(channel, [ImportedConversation("b", read_seq=1)]))
+    await send(api)
+    assert await found_seqs(api, "b", where) == ([1], [])
 
 
 async def test_a_chat_of_two_is_found_with_its_uids_in_any_order(api: Api, stack: Stack) -> None:
