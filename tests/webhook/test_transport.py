@@ -109,6 +109,39 @@ async def test_a_redirect_repeats_the_request_at_the_new_path(
     assert (request.body, request.headers["x-wukong-signature"]) == (b'["x"]', "v1=7")
 
 
+PAGE = b"<!doctype html><title>Log in</title>"
+
+
+@pytest.mark.parametrize(
+    ("location", "body", "is_delivered"),
+    [
+        pytest.param(b"/login?next=/", PAGE, False, id="login page"),
+        pytest.param(b"/login", b"\xef\xbb\xbf\n<?xml?><!-- a -->\n<HTML lang=en>", False, id="prologue"),
+        pytest.param(b"/login", PAGE + b"<p>\r\n" * 50_000, False, id="large page"),
+        pytest.param(b"/?again", PAGE, True, id="same path"),
+        pytest.param(b"/new", b"<b>ok</b>", True, id="fragment"),
+        pytest.param(b"/new", b"<?xml?><result>ok</result>", True, id="xml"),
+        pytest.param(b"/new", b'{"echo": "<html>"}', True, id="json"),
+        pytest.param(b"/new", b"ok" * 100_000, True, id="large text"),
+    ],
+)
+async def test_a_redirect_to_an_html_document_at_another_path_is_a_failure(
+    location: bytes, body: bytes, is_delivered: bool
+) -> None:
+    responses = [b"302 Found\r\nLocation: %s\r\n\r\n" % location, b"200 OK\r\nContent-Type: text/html\r\n\r\n" + body]
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"[]")
+        writer.write(b"HTTP/1.1 " + responses.pop(0))
+        writer.close()
+
+    async with transport_to(answer) as (client, _):
+        if is_delivered:
+            await client.post("msg.notify", b"[]", {})
+        else:
+            assert await failure_of(client, "web page.*configure the final URL") is Outcome.REFUSED
+
+
 async def test_redirects_to_another_host_are_not_followed(client: HttpTransport, receiver: WebhookReceiver) -> None:
     receiver.answer = lambda request: 307
     with webhook_receiver() as other:
