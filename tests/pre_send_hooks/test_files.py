@@ -82,3 +82,10 @@ async def test_no_hook_is_asked_by_a_node_that_may_have_missed_the_upload(site, 
     with pytest.raises(AssertionError, match="attached files cannot be looked up"):
         await site.send(url)
     assert scanner.requests == []
+
+
+async def test_a_command_message_of_the_api_lists_no_files_because_it_publishes_none(site):
+    url, scanner = await site.upload(), add_hook(site)
+    await site.send(url, header={"sync_once": 1})
+    assert last_files(scanner) == []
+    assert await site.download(url) == 404

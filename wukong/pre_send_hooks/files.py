@@ -16,7 +16,7 @@ _UNSENT_STATES: Final = (FileState.RESERVED, FileState.RECEIVING, FileState.UNSE
 
 async def find_new_files(node: Node, request: HookRequest) -> list[NewFile]:
     """The files that storing a message would bind. Links to other messages' files are left out. Raises HookFailed."""
-    if request.no_persist or request.sync_once or request.reaction is True:
+    if request.no_persist or request.is_cmd or request.reaction is True:
         return []
     slot = node.state_of(request.channel.id).slot
     if not (file_ids := [each for each in named_files(request.payload) if slot_of_file(each) == slot]):

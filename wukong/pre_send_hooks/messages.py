@@ -54,6 +54,8 @@ class HookRequest(QuestionBody, frozen=True, gc=False, kw_only=True):
 
     channel: ChannelId = ChannelId(0, "")
     """Where the message would be stored."""
+    is_cmd: bool = False
+    """It would be stored among the channel's command messages. A client's message never is, even with `sync_once`."""
     session: int = 0
     """0 for messages from the HTTP API and from bots."""
     is_user_change: bool = False
@@ -92,6 +94,10 @@ STORE: Final = HookResult()
 
 class HookFailed(Exception):
     """A pre-send hook gave no usable result. The text is for operators and contains no address and no payload."""
+
+
+class HookUnreachable(HookFailed):
+    """There was no connection to a pre-send hook, so the hook has not seen the message."""
 
 
 class HookConnectTimeout(TimeoutError):

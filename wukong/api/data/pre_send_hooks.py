@@ -39,6 +39,7 @@ async def run_pre_send_hooks(hooks: PreSendHooks, command: SendMessage, channel_
         sync_once=int(bool(command.flags & SYNC_ONCE)),
         payload=command.payload,
         channel=command.channel,
+        is_cmd=command.is_cmd,
     )
     return await _run(hooks, request)
 
