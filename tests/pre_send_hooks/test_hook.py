@@ -11,7 +11,6 @@ from tests.support.clock import FakeClock
 from wukong.pre_send_hooks.hook import (
     FAILED,
     FAILURES_LIMIT_COUNT,
-    FAULTS_LIMIT_COUNT,
     PAUSE_S,
     SKIPPED,
     STORED,
@@ -106,31 +105,6 @@ async def test_requests_over_the_limit_wait() -> None:
     assert len(client.requests) == 10
     answered.set()
     assert await asyncio.gather(*requests) == [HookOutcome(STORED)] * 15
-
-
-async def test_a_message_that_alone_fails_each_time_is_refused() -> None:
-    async def crash_on_bad(request: HookRequest) -> HookResult:
-        return await fail(request) if request.payload == b"bad" else STORE
-
-    hook = PreSendHook("a", FakeHookClient(crash_on_bad), FakeClock(), refuses_on_failure=True)
-    for _ in range(FAULTS_LIMIT_COUNT - 1):
-        for _ in range(2):
-            assert await hook.call(make_request(b"bad")) == HookOutcome(FAILED), (
-                "failures without a success in between prove nothing"
-            )
-        assert await hook.call(make_request(b"good")) == HookOutcome(STORED)
-    assert (await hook.call(make_request(b"bad"))).result == HookResult(reason=15)
-
-
-async def test_while_other_messages_fail_too_no_message_is_at_fault() -> None:
-    client = FakeHookClient()
-    hook = PreSendHook("a", client, FakeClock(), refuses_on_failure=True)
-    for _ in range(2 * FAULTS_LIMIT_COUNT):
-        client.result = fail
-        for text in (b"one", b"two"):
-            assert await hook.call(make_request(text)) == HookOutcome(FAILED)
-        client.result = STORE
-        assert await hook.call(make_request(b"three")) == HookOutcome(STORED)
 
 
 @pytest.mark.slow

@@ -1,16 +1,30 @@
-"""A pre-send hook: a back end or plugin that checks messages, with timeout, concurrency limit and circuit breaker."""
+"""A pre-send hook: a back end or plugin that checks messages, with timeout, concurrency limit and circuit breaker.
+
+If a hook must approve each message, senders resend the messages on which it fails. These are *suspects*, because they
+may be the cause of the failure, and may even crash the hook. To keep the hook available for other senders, a suspect's
+resends never pause the whole hook. Instead, suspects are sent one at a time, are paused individually, and are refused
+in the end if the hook accepts other messages in between.
+"""
 
 import asyncio
 import logging
 import math
-from collections import Counter
+from collections import Counter, OrderedDict
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Final, NamedTuple
 
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.limits import MAX_PAYLOAD_BYTES, edit_limit_bytes
 from wukong.pre_send_hooks.adaptive_limit import AdaptiveLimit
-from wukong.pre_send_hooks.messages import STORE, HookClient, HookConnectTimeout, HookFailed, HookRequest, HookResult
+from wukong.pre_send_hooks.messages import (
+    STORE,
+    HookClient,
+    HookConnectTimeout,
+    HookFailed,
+    HookRequest,
+    HookResult,
+    HookUnreachable,
+)
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import Histogram
@@ -22,11 +36,22 @@ log = logging.getLogger(__name__)
 REQUESTS_LIMIT_COUNT: Final = 1_000
 """Concurrent requests to one hook; further ones wait."""
 FAILURES_LIMIT_COUNT: Final = 5
-"""After this many failures in a row the hook is skipped for PAUSE_S; then one message tests it again."""
+"""After this many failures in a row the hook is skipped for PAUSE_S; then one message tests it again. The same
+applies to a single suspect, whose pause also ends when the hook accepts another message."""
 PAUSE_S: Final = 10.0
 FAULTS_LIMIT_COUNT: Final = 5
 """A message is refused for good after this many failures that count against it, see wukong/util/poison.py. It may crash
 the hook, and the client would send it again for ever."""
+ATTEMPTS_LIMIT_COUNT: Final = 7
+"""A message must also have failed this often in total, so that a hook that fails at random hardly ever refuses one."""
+SUSPECTS_LIMIT_COUNT: Final = 10_000
+"""With one more, the suspect whose last failure is the oldest is forgotten."""
+_ALONE_AFTER_COUNT = 2
+"""After this many failures, a suspect no longer runs concurrently with others, whose crashes would count against it."""
+_HEAD_START_S = 0.05
+"""After a plugin's restart, a suspect waits this long for each of its failures, so that other messages go first."""
+_RESEND_DELAY_S = 0.5
+"""The shortest pause, and the least time for which a skipped message waits before its sender is disconnected."""
 _LOG_INTERVAL_S = 60.0
 _UNCONFIGURED = 1 << 30  # sorts behind the positions in wukong.beforeSend
 MAX_REASON = 255
@@ -74,6 +99,17 @@ class HookScope(NamedTuple):
         )
 
 
+@dataclass(slots=True)
+class _SuspectMessage(Suspect):
+    retry_at: float = 0.0
+    """The end of its own pause."""
+
+
+def _suspect_key(request: HookRequest) -> int:
+    # Without client_msg_no, which the server generates anew for each retry of an API request that has none.
+    return hash((request.from_uid, request.channel_id, request.channel_type, request.payload))
+
+
 @dataclass(eq=False)
 class PreSendHook:
     """Calls one pre-send hook within its limits, and counts the outcomes."""
@@ -109,12 +145,17 @@ class PreSendHook:
         self._halved_at = self._succeeded_at = -math.inf
         self._log_throttle = LogThrottle(self.clock, _LOG_INTERVAL_S)
         self._failures = 0  # in a row
+        self._outage_failures = 0  # those of them that indicate an outage
+        # The first few senders whose new messages reached the hook and failed since its last success.
+        self._failed_senders: set[str] = set()
         self._retry_at = 0.0
         self._is_testing = False
         self._poison = PoisonDetector()
-        # The message that failed last.
-        self._suspect_key: tuple[str, str, int] | None = None
-        self._suspect = Suspect()
+        self._suspects: OrderedDict[int, _SuspectMessage] = OrderedDict()
+        self._one_by_one = asyncio.Lock()
+        # Cleared while a plugin is disconnected. Messages then wait for it, up to their timeout.
+        self.is_connected = asyncio.Event()
+        self.is_connected.set()
 
     def configure(self, config: HookConfig | None) -> None:
         """Apply settings of `wukong.beforeSend`; None restores the defaults."""
@@ -123,8 +164,19 @@ class PreSendHook:
 
     @property
     def is_failing(self) -> bool:
-        """Whether the circuit breaker is open: the hook has failed five times in a row, and not succeeded since."""
+        """Whether the hook has failed five times in a row, and not succeeded since."""
         return self._failures >= FAILURES_LIMIT_COUNT
+
+    @property
+    def _is_down(self) -> bool:
+        """Whether the circuit breaker is open, because a few messages cannot explain the failures."""
+        return self._outage_failures >= FAILURES_LIMIT_COUNT
+
+    def reset_failures(self) -> None:
+        """Close the circuit breaker, for example because a plugin has restarted. Suspects are remembered."""
+        self._failures = self._outage_failures = 0
+        self._failed_senders.clear()
+        self._retry_at = 0.0
 
     @property
     def scope(self) -> HookScope:
@@ -132,37 +184,72 @@ class PreSendHook:
 
     async def call(self, request: HookRequest) -> HookOutcome:
         """Have the hook check a message, unless it is paused after failures. Never raises: a failure is an outcome."""
-        outcome = HookOutcome(SKIPPED)
-        await self._limit.acquire()
-        try:
-            if not self._is_paused():
-                outcome = await self._request(request)
-        finally:
-            self._limit.release()
+        suspect = self._find_suspect(request)
+        if suspect is not None and (suspect.failures >= _ALONE_AFTER_COUNT or self._is_down):
+            outcome = await self._call_alone(request)
+        else:
+            outcome = await self._call_concurrently(request)
         self.counts[outcome.outcome] += 1
         if outcome.outcome == SKIPPED and self.refuses_on_failure:
             # The clients are disconnected and send again. Without this delay they would do so at once, in a tight loop.
-            await asyncio.sleep(min(self.timeout_ms / 1000, max(0.0, self._retry_at - self.clock.monotonic())))
+            delay_s = max(_RESEND_DELAY_S, self._retry_at - self.clock.monotonic())
+            await asyncio.sleep(min(self.timeout_ms / 1000, delay_s))
         return outcome
 
-    def _is_paused(self) -> bool:
-        """Circuit breaker: whether to skip a failing hook now. False for the one request that tests it again."""
-        if not self.is_failing:
-            return False
-        if self._is_testing or self.clock.monotonic() < self._retry_at:
-            return True
-        self._is_testing = True
-        return False
+    def _find_suspect(self, request: HookRequest) -> _SuspectMessage | None:
+        return self._suspects.get(_suspect_key(request)) if self._suspects and self.refuses_on_failure else None
 
-    async def _request(self, request: HookRequest) -> HookOutcome:
-        started_at, number = self.clock.monotonic(), self._poison.start_request()
+    async def _call_concurrently(self, request: HookRequest) -> HookOutcome:
+        await self._limit.acquire()
+        try:
+            if not self._is_down:
+                return await self._request(request)
+            if self._is_testing or self.clock.monotonic() < self._retry_at:
+                return HookOutcome(SKIPPED)
+            self._is_testing = True
+            try:
+                return await self._request(request)
+            finally:
+                self._is_testing = False
+        finally:
+            self._limit.release()
+
+    async def _call_alone(self, request: HookRequest) -> HookOutcome:
+        """Send a suspect when no other is in progress. If it hangs, it takes no place in the concurrency limit."""
+        try:
+            async with asyncio.timeout(PAUSE_S):
+                await self._one_by_one.acquire()
+        except TimeoutError:
+            return HookOutcome(SKIPPED)
+        try:
+            retry_at, suspect = self._retry_at, self._find_suspect(request)
+            if suspect is not None and not self._poison.has_accepted_since(suspect):
+                retry_at = max(retry_at, suspect.retry_at)
+            if self.clock.monotonic() < retry_at:
+                return HookOutcome(SKIPPED)
+            return await self._request(request, is_alone=True)
+        finally:
+            self._one_by_one.release()
+
+    async def _wait_for_plugin(self, request: HookRequest) -> None:
+        while not self.is_connected.is_set():
+            await self.is_connected.wait()
+            if (suspect := self._find_suspect(request)) is not None:
+                await asyncio.sleep(_HEAD_START_S * min(suspect.failures, FAILURES_LIMIT_COUNT))
+
+    async def _request(self, request: HookRequest, *, is_alone: bool = False) -> HookOutcome:
+        started_at, number = self.clock.monotonic(), 0
         try:
             async with asyncio.timeout(self.timeout_ms / 1000):
+                await self._wait_for_plugin(request)
+                number = self._poison.start_request()
                 result = self._validated(request, await self.client.call(request))
         except TimeoutError as timeout:
-            if self._succeeded_at >= started_at:
+            if not number:
+                return self._record_failure(request, "the plugin is not connected", was_sent=False)
+            if self._succeeded_at >= started_at and not is_alone:
                 # Other requests succeeded meanwhile, so the hook is overloaded, not down.
-                self._failures = 0
+                self.reset_failures()
                 if started_at >= self._halved_at:
                     self._halved_at = self.clock.monotonic()
                     self._limit.halve()
@@ -170,16 +257,17 @@ class PreSendHook:
                 return self._record_failure(request, str(timeout), was_sent=False)
             return self._record_failure(request, f"no answer within {self.timeout_ms} ms")
         except HookFailed as failure:
-            return self._record_failure(request, str(failure))
+            return self._record_failure(request, str(failure), was_sent=not isinstance(failure, HookUnreachable))
         except Exception as fault:
             log.exception("calling the pre-send hook %s failed", self.name)
             return self._record_failure(request, type(fault).__name__)
-        finally:
-            self._is_testing = False
         if self.is_failing:
             log.info("the pre-send hook %s works again", self.name)
+        if self._is_down:
             self._limit.restart_slowly()
-        self._failures = 0
+        self.reset_failures()
+        if self._suspects:
+            self._suspects.pop(_suspect_key(request), None)
         self._poison.record_success(number)
         self._succeeded_at = self.clock.monotonic()
         self._limit.grow()
@@ -202,11 +290,14 @@ class PreSendHook:
     def _record_failure(self, request: HookRequest, error: str, *, was_sent: bool = True) -> HookOutcome:
         self.last_error = error
         self._failures += 1
-        if self.is_failing:
-            self._retry_at = self.clock.monotonic() + PAUSE_S
         if self._log_throttle():
             consequence = "disconnecting the senders" if self.refuses_on_failure else "storing messages unchecked"
             log.warning("the pre-send hook %s failed (%s); %s", self.name, error, consequence)
+        if self._find_suspect(request) is None:
+            self._count_toward_pause(request.from_uid, was_sent=was_sent)
+        elif not was_sent:
+            # The breaker doesn't slow down the resends of a suspect, but the delay of this outcome does.
+            return HookOutcome(SKIPPED)
         if self.refuses_on_failure and was_sent and self._is_at_fault(request):
             log.warning(
                 "refusing a message from user %s: the pre-send hook %s fails on it each time",
@@ -216,12 +307,26 @@ class PreSendHook:
             return HookOutcome(REFUSED, HookResult(reason=SYSTEM_ERROR))
         return HookOutcome(FAILED)
 
+    def _count_toward_pause(self, uid: str, *, was_sent: bool) -> None:
+        """Count a new message's failure for the circuit breaker. A sender's batch of poison messages counts once."""
+        if not (self.refuses_on_failure and was_sent and uid in self._failed_senders):
+            self._outage_failures += 1
+        if was_sent and len(self._failed_senders) < FAILURES_LIMIT_COUNT:
+            self._failed_senders.add(uid)
+        if self._is_down:
+            # A hook that a suspect has crashed is unreachable only briefly, and all senders wait for it.
+            may_be_crash = self.refuses_on_failure and len(self._failed_senders) < FAILURES_LIMIT_COUNT
+            self._retry_at = self.clock.monotonic() + (_RESEND_DELAY_S if may_be_crash else PAUSE_S)
+
     def _is_at_fault(self, request: HookRequest) -> bool:
         """Count a hook's failure on a message, and return whether the message itself is the cause.
 
         It is if it fails again and again while the hook accepts others."""
-        key = request.from_uid, request.client_msg_no, hash(request.payload)
-        if key != self._suspect_key:
-            self._suspect_key, self._suspect = key, Suspect()
-        self._poison.record_failure(self._suspect)
-        return self._suspect.faults >= FAULTS_LIMIT_COUNT
+        key = _suspect_key(request)
+        suspect = self._suspects[key] = self._suspects.pop(key, None) or _SuspectMessage()
+        if len(self._suspects) > SUSPECTS_LIMIT_COUNT:
+            self._suspects.popitem(last=False)
+        self._poison.record_failure(suspect)
+        if suspect.failures >= FAILURES_LIMIT_COUNT:
+            suspect.retry_at = self.clock.monotonic() + PAUSE_S
+        return suspect.faults >= FAULTS_LIMIT_COUNT and suspect.failures >= ATTEMPTS_LIMIT_COUNT

@@ -37,10 +37,14 @@ class PoisonDetector:
     def record_success(self, request: int) -> None:
         self._last_accepted = max(self._last_accepted, request)
 
+    def has_accepted_since(self, suspect: Suspect) -> bool:
+        """Whether the receiver has accepted a request that was sent after the suspect's last failure."""
+        return self._last_accepted > suspect.failed_at
+
     def record_failure(self, suspect: Suspect, *, has_accepted_elsewhere: bool = False) -> None:
         """Count a failed request that contained only the suspect message; blame it unless the receiver seems down.
 
         has_accepted_elsewhere: the receiver has accepted a request that another node sent after the last failure."""
         suspect.failures += 1
-        suspect.faults += not suspect.faults or has_accepted_elsewhere or self._last_accepted > suspect.failed_at
+        suspect.faults += not suspect.faults or has_accepted_elsewhere or self.has_accepted_since(suspect)
         suspect.failed_at = self._last_sent

@@ -10,7 +10,7 @@ from wukong.config import Config
 from wukong.config.pre_send_hooks import masked_url
 from wukong.limits import KIB, MAX_EDIT_BYTES
 from wukong.pre_send_hooks.hook import MAX_REASON, REQUESTS_LIMIT_COUNT, HookConfig, PreSendHook
-from wukong.pre_send_hooks.messages import HookConnectTimeout, HookFailed, HookRequest, HookResult
+from wukong.pre_send_hooks.messages import HookConnectTimeout, HookFailed, HookRequest, HookResult, HookUnreachable
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.protocol.reasons import ReasonCode
 from wukong.util import process
@@ -83,9 +83,11 @@ class HttpHookClient:
             # A redirect would double the time that each message waits, so it counts as a mistake in the configuration.
             return _parse_result(await self._transport.request(body, headers, follow_redirects=False))
         except DeliveryFailed as failure:
-            if failure.outcome is Outcome.UNREACHABLE and isinstance(failure.__cause__, TimeoutError):
+            if failure.outcome is not Outcome.UNREACHABLE:
+                raise HookFailed(str(failure)) from None
+            if isinstance(failure.__cause__, TimeoutError):
                 raise HookConnectTimeout(str(failure)) from None
-            raise HookFailed(str(failure)) from None
+            raise HookUnreachable(str(failure)) from None
         except (msgspec.DecodeError, ValueError, RecursionError):
             raise HookFailed(
                 'the hook\'s response must be a JSON object such as {}, {"payload": "BASE64"}, '
