@@ -1,8 +1,10 @@
 """Plugins as pre-send hooks."""
 
+import asyncio
 import os
 import signal
 from collections.abc import AsyncIterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -11,7 +13,9 @@ from tests.plugins.environment import PluginEnvironment
 from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
 from tests.pre_send_hooks.fake_hooks import make_request
 from tests.support.waiting import until
-from wukong.plugins import connections, pre_send_hooks, service
+from wukong.api.monitoring.pre_send_hook_log import find_absent_plugins
+from wukong.config.pre_send_hooks import PreSendHookConfig
+from wukong.plugins import connections, pre_send_hooks, programs, service
 from wukong.plugins.connections import PluginConnection
 from wukong.plugins.pre_send_hooks import PluginHooks
 from wukong.pre_send_hooks.hook import HookConfig
@@ -26,10 +30,17 @@ class HookEnvironment(PluginEnvironment):
     def __init__(self, folder: Path) -> None:
         super().__init__(folder)
         self.chain = PreSendHooks(SystemClock())
-        PluginHooks(self.chain, self.plugins, SystemClock(), timeout_ms=1_000)
+        self.plugin_hooks = PluginHooks(self.chain, self.plugins, SystemClock(), timeout_ms=1_000)
 
     async def ask(self, payload: bytes) -> Decision:
         return await self.chain.run(make_request(payload, session=7))
+
+    def configure(self, plugin: str = "probe", *, refuses: bool = True, timeout_ms: int = 20_000) -> None:
+        self.chain.configure({plugin: HookConfig(0, timeout_ms, refuses, frozenset(), includes_api=False)})
+        self.plugin_hooks.update()
+
+    def absent(self, plugin: str = "probe") -> dict[str, bool]:
+        return find_absent_plugins(self.chain, [PreSendHookConfig(plugin=plugin)])
 
     @property
     def connection(self) -> PluginConnection:
@@ -110,9 +121,7 @@ async def test_the_hook_stays_while_a_plugin_restarts(env: HookEnvironment) -> N
     await until(lambda: env.names)
     with pytest.raises(HookFailed):
         await env.ask(b'{"do":"die"}')
-    await until(lambda: not env.plugins.running)
-    with pytest.raises(HookFailed):
-        await env.ask(b"good")
+    assert env.names == ["probe"]
     await until(lambda: env.plugins.running)
     assert await env.ask(b"good") == Decision()
 
@@ -130,3 +139,72 @@ async def test_a_plugin_whose_file_is_deleted_checks_no_more_messages(
     path.unlink()
     await until(lambda: not env.names)
     assert await env.ask(b"bad") == Decision()
+
+
+@pytest.fixture
+def quick_starts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(programs, "POLL_INTERVAL_S", 0.02)
+    monkeypatch.setattr(programs, "UNCHANGED_S", 0)
+    monkeypatch.setattr(pre_send_hooks, "RECONNECT_TIMEOUT_S", 0)
+
+
+async def test_a_broken_plugin_holds_messages_back_only_while_it_is_required(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    env.configure(timeout_ms=10)
+    path = install_fake_plugin(env.folder)
+    await until(lambda: env.names)
+    assert env.absent() == {}
+    path.chmod(0o600)
+    await until(lambda: not env.plugins.running)
+    with pytest.raises(HookFailed):
+        await env.ask(b"bad")
+    assert env.absent() == {"probe": True}
+
+    env.configure(refuses=False)
+    assert (await env.ask(b"bad"), env.absent()) == (Decision(), {"probe": False})
+    env.configure("misspelled")
+    assert (await env.ask(b"bad"), env.absent("misspelled")) == (Decision(), {"misspelled": False})
+    env.configure()
+    assert env.absent() == {"probe": True}
+
+    away = path.rename(path.with_suffix(".away"))
+    await until(lambda: not env.names)
+    away.rename(path)
+    await until(lambda: env.names)
+
+
+async def test_the_older_file_takes_over_without_a_gap_when_the_newer_is_deleted(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    def files() -> list[str]:
+        return [each.info.name for each in env.plugins.running.values()]
+
+    env.configure()
+    install_fake_plugin(env.folder, file="old")
+    await until(files)
+    changes: list[list[str]] = []
+    env.chain.on_change.append(lambda: changes.append(env.names))
+    newer = install_fake_plugin(env.folder, file="new")
+    await until(lambda: files() == ["new.wkp"])
+    newer.unlink()
+    await until(lambda: files() == ["old.wkp"])
+    assert not env.plugins.problems
+    assert not changes, "a worker would store messages unchecked in between"
+
+
+async def test_a_message_that_crashes_a_plugin_is_refused_and_the_plugin_restarts_without_a_pause(
+    quick_starts: None, env: HookEnvironment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(programs, "_RESTART_PAUSES_S", (3_600,))
+    env.configure()
+    install_fake_plugin(env.folder)
+    await env.until_followed()
+    decision = None
+    async with asyncio.timeout(50):
+        while decision is None:
+            assert await env.ask(b"good") == Decision()
+            await env.until_followed()
+            with suppress(HookFailed):
+                decision = await env.ask(b'{"do":"die"}')
+    assert decision.reason == 15

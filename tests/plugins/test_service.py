@@ -115,8 +115,8 @@ async def test_a_refused_configuration_is_logged_once(
 
 
 @pytest.mark.slow
-async def test_the_removal_of_an_absent_plugin_is_proposed_once(
-    env: PluginEnvironment, monkeypatch: pytest.MonkeyPatch
+async def test_the_removal_of_an_absent_plugin_is_proposed_and_logged_once(
+    env: PluginEnvironment, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     path = install_fake_plugin(env.folder)
     await env.until_followed()
@@ -129,6 +129,7 @@ async def test_the_removal_of_an_absent_plugin_is_proposed_once(
     for _ in range(3):
         env.plugins._remove_absent(set())
     assert told == [PutPlugin(NODE_ID, "probe")]
+    assert caplog.text.count("removing the plugin probe") == 1
 
 
 @pytest.mark.slow

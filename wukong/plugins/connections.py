@@ -59,6 +59,8 @@ class PluginConnection(asyncio.Protocol):
         self.plugin = ""
         # Of the plugin's process; 0 where the system does not report it.
         self.pid = 0
+        # Including those that have timed out.
+        self.unanswered_sends = 0
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
@@ -84,6 +86,7 @@ class PluginConnection(asyncio.Protocol):
             self._host.handle_request(self, frame)
         elif frame.kind == framing.RESPONSE:
             if frame.number >= _FIRST_SEND_NUMBER:
+                self.unanswered_sends -= 1
                 self._stop_freeze_timer()
             future = self._responses.get(frame.number)
             if future is not None and not future.done():
@@ -124,6 +127,7 @@ class PluginConnection(asyncio.Protocol):
         loop = asyncio.get_running_loop()
         is_send = path == schema.SEND
         number = next(self._send_numbers if is_send else self._request_numbers)
+        self.unanswered_sends += is_send
         future = self._responses[number] = loop.create_future()
         self._write(Frame(framing.REQUEST, number, path, body=body))
         try:

@@ -6,6 +6,8 @@ from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Any, Final, Protocol, TypeVar
 
+from msgspec.structs import replace
+
 from wukong.errors import WukongError
 from wukong.plugins import framing, schema
 from wukong.plugins.connections import FROZEN_S, PluginConnection, listen
@@ -110,6 +112,8 @@ class PluginHost:
         self._plugins[info.no] = connection
         if program is not None:
             self._programs.record_connected(program, info.no)
+            # The node finds the file by this name later, and a wrapper script or a link would report another.
+            info = replace(info, name=program.path.name)
         self._owner.on_connected(info)
         await self._answer(connection, frame, info)
         if program is None or program.is_ready:
@@ -129,6 +133,8 @@ class PluginHost:
     def handle_disconnect(self, connection: PluginConnection) -> None:
         if self._plugins.get(connection.plugin) is connection:
             del self._plugins[connection.plugin]
+            if connection.unanswered_sends and (program := self._programs.find_by_pid(connection.pid)) is not None:
+                program.has_failed_on_message = program.is_ready
             self._owner.on_disconnected(connection.plugin)
 
     def handle_freeze(self, connection: PluginConnection) -> None:

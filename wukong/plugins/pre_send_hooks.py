@@ -1,6 +1,9 @@
-"""Plugins with the method Send as pre-send hooks. They are added and removed as plugins connect and leave."""
+"""Plugins with the method Send as pre-send hooks. They are added and removed as plugins connect and leave.
 
-import asyncio
+A plugin is *required* if `wukong.beforeSend` lists it with `onFailure: refuse`, it has connected before, and this node
+has its file. The hook of a required plugin stays while the plugin is disconnected, so nothing is stored unchecked.
+"""
+
 from typing import Final
 
 from wukong.channel.permissions import SUCCESS
@@ -14,10 +17,9 @@ from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.util.clock import Clock
 
 RECONNECT_TIMEOUT_S: Final = 10.0
-"""How long the hook of a disconnected plugin stays. After that, messages are stored without it."""
+"""How long the hook of a disconnected plugin stays, unless it is required. Then messages are stored without it."""
 _CALL_TIMEOUT_S: Final = 60.0
 """The longest timeout that can be configured for a hook. The hook's own timeout ends the call earlier."""
-_POLL_S: Final = 0.02
 
 
 class PluginHookClient:
@@ -28,7 +30,7 @@ class PluginHookClient:
         self._plugin = plugin
 
     async def call(self, request: HookRequest) -> HookResult:
-        """Have the plugin check a message; wait for it if it is restarting. Raises HookFailed."""
+        """Have the plugin check a message. Raises HookFailed."""
         packet = SendPacket(
             request.from_uid,
             request.channel_id,
@@ -39,8 +41,6 @@ class PluginHookClient:
             request.client_msg_no,
             request.client_seq,
         )
-        while self._plugin not in self._plugins.running:  # noqa: ASYNC110 - the hook's timeout ends this
-            await asyncio.sleep(_POLL_S)
         try:
             answer = await self._plugins.call(self._plugin, schema.SEND, packet, SendPacket, _CALL_TIMEOUT_S)
         except PluginCallFailed as failure:
@@ -50,7 +50,7 @@ class PluginHookClient:
 
 
 class PluginHooks:
-    """Keeps one pre-send hook for each connected plugin that has the method Send."""
+    """Keeps one pre-send hook for each connected or required plugin that has the method Send."""
 
     def __init__(self, hooks: PreSendHooks, plugins: Plugins, clock: Clock, timeout_ms: int) -> None:
         self._hooks = hooks
@@ -58,35 +58,58 @@ class PluginHooks:
         self._clock = clock
         self._timeout_ms = timeout_ms
         self._by_plugin: dict[str, PreSendHook] = {}
-        # Timers that remove the hooks of disconnected plugins.
-        self._removals: dict[str, asyncio.TimerHandle] = {}
-        plugins.on_plugin_connected = self._replace
-        plugins.on_plugin_disconnected.append(self._remove_later)
-        plugins.on_plugin_deleted = self._remove
+        # When the hooks of disconnected plugins are removed, unless they are required.
+        self._remove_at: dict[str, float] = {}
+        plugins.on_plugin_connected = self._connect
+        plugins.on_plugin_disconnected.append(lambda plugin: self._disconnect(plugin, RECONNECT_TIMEOUT_S))
+        plugins.on_plugin_deleted = lambda plugin: self._disconnect(plugin, 0.0)
+        plugins.on_poll = self.update
 
-    def _replace(self, info: PluginInfo) -> None:
-        # A new hook, so that failures during a restart do not count against the plugin.
-        self._remove(info.no)
+    def update(self) -> None:
+        """Add the hooks of required plugins that are disconnected, and remove those of others whose time is up.
+
+        Call it whenever `wukong.beforeSend` has been applied, at start before clients can send."""
+        absent = [name for name in self._hooks.required_names() if name not in self._plugins.running]
+        required = {name: info for name in absent if (info := self._plugins.find_installed(name)) is not None}
+        for plugin, info in required.items():
+            if plugin not in self._by_plugin and SEND in info.methods:
+                self._add(info).is_connected.clear()
+                self._remove_at[plugin] = self._clock.monotonic()
+        for plugin, remove_at in list(self._remove_at.items()):
+            if plugin not in required and self._clock.monotonic() >= remove_at:
+                self._remove(plugin)
+
+    def _connect(self, info: PluginInfo) -> None:
         if SEND not in info.methods:
+            self._remove(info.no)
             return
-        hook = self._by_plugin[info.no] = PreSendHook(
-            info.no,
-            PluginHookClient(self._plugins, info.no),
-            self._clock,
-            timeout_ms=self._timeout_ms,
-            refuses_on_failure=True,
-            priority=info.priority,
-            can_lift_refusals=True,
-        )
-        self._hooks.add(hook)
+        self._remove_at.pop(info.no, None)
+        hook = self._add(info)
+        hook.reset_failures()
+        hook.is_connected.set()
 
-    def _remove_later(self, plugin: str) -> None:
-        if plugin in self._by_plugin:
-            loop = asyncio.get_running_loop()
-            self._removals[plugin] = loop.call_later(RECONNECT_TIMEOUT_S, self._remove, plugin)
+    def _disconnect(self, plugin: str, timeout_s: float) -> None:
+        if (hook := self._by_plugin.get(plugin)) is not None:
+            hook.is_connected.clear()
+            self._remove_at[plugin] = self._clock.monotonic() + timeout_s
+            self.update()
+
+    def _add(self, info: PluginInfo) -> PreSendHook:
+        # The hook outlives the plugin's process, so that it remembers which messages may have caused a crash.
+        if (hook := self._by_plugin.get(info.no)) is None:
+            hook = self._by_plugin[info.no] = PreSendHook(
+                info.no,
+                PluginHookClient(self._plugins, info.no),
+                self._clock,
+                timeout_ms=self._timeout_ms,
+                refuses_on_failure=True,
+                can_lift_refusals=True,
+            )
+        hook.priority = info.priority
+        self._hooks.add(hook)
+        return hook
 
     def _remove(self, plugin: str) -> None:
-        if (timer := self._removals.pop(plugin, None)) is not None:
-            timer.cancel()
+        self._remove_at.pop(plugin, None)
         if (hook := self._by_plugin.pop(plugin, None)) is not None:
             self._hooks.remove(hook)

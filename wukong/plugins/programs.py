@@ -52,6 +52,8 @@ class Program:
     """A newer program has connected as the same plugin."""
     is_ready: bool = False
     """The plugin has finished its setup."""
+    has_failed_on_message: bool = False
+    """Its process has ended while it checked a message. It restarts without a pause, because other senders wait."""
     started_at: float = 0.0
     restart_at: float = 0.0
     failures: int = 0
@@ -115,13 +117,14 @@ class PluginPrograms:
 
     async def remove(self, plugin: str) -> None:
         """Delete a plugin's program files and stop its processes, when an operator uninstalls it. Raises OSError."""
-        for program in self.programs_of(plugin):
+        # The running one last, or an older one would start in its place.
+        for program in sorted(self.programs_of(plugin), key=lambda each: not each.is_replaced):
             await asyncio.to_thread(program.path.unlink, missing_ok=True)
             self._removals_count += 1
             await self._discard(program, is_deleted=True)
 
     async def retire(self, program: Program) -> None:
-        """Stop a program for good because a newer one connected as the same plugin."""
+        """Stop a program because a newer one connected as the same plugin."""
         program.is_replaced = True
         self._set_problem(program, "a newer executable provides the same plugin; delete this older file")
         await self.stop(program)
@@ -153,10 +156,18 @@ class PluginPrograms:
         if self._programs.get(program.path.name) is program:
             del self._programs[program.path.name]
             # Before it stops: nothing waits for it any more.
-            if is_deleted and program.plugin and all(other.is_replaced for other in self.programs_of(program.plugin)):
+            if is_deleted and program.plugin and not self.programs_of(program.plugin):
                 self._owner.on_deleted(program.plugin)
             self._set_problem(program, "")
             await self.stop(program)
+            if is_deleted:
+                self._reinstate_replaced()
+
+    def _reinstate_replaced(self) -> None:
+        """Let the newest remaining program of a plugin start again when the one that replaced it is gone."""
+        for program in sorted(self._programs.values(), key=lambda each: each.file_version, reverse=True):
+            if all(other.is_replaced for other in self.programs_of(program.plugin)):
+                program.is_replaced = False
 
     def _supervise(self, program: Program) -> None:
         """Poll one plugin program: start it if due, report a missing connect, or schedule a restart after its exit."""
@@ -172,8 +183,9 @@ class PluginPrograms:
             if not program.is_ready and program.plugin and now > program.started_at + READY_TIMEOUT_S:
                 self.mark_ready(program)
             return
-        program.process, program.is_ready = None, False
-        program.failures = 0 if now > program.started_at + _RESTART_PAUSES_S[-1] else program.failures + 1
+        has_worked = program.has_failed_on_message or now > program.started_at + _RESTART_PAUSES_S[-1]
+        program.process, program.is_ready, program.has_failed_on_message = None, False, False
+        program.failures = 0 if has_worked else program.failures + 1
         is_foreign = code == CANNOT_RUN and not program.plugin
         self._schedule_restart(
             program, "it cannot run: is it built for this system?" if is_foreign else f"it ended with status {code}"
@@ -211,7 +223,6 @@ class PluginPrograms:
         threading.Thread(target=self._copy_output, args=arguments, daemon=True).start()
 
     def _schedule_restart(self, program: Program, problem: str) -> None:
-        # A program that had run for long restarts at once.
         pause_s = _RESTART_PAUSES_S[min(program.failures, len(_RESTART_PAUSES_S)) - 1] if program.failures else 0.0
         program.restart_at = time.monotonic() + pause_s
         self._set_problem(program, problem)

@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine
 from pathlib import Path
@@ -89,6 +90,8 @@ class Plugins:
         self._poison_trackers: dict[str, PoisonTracker] = {}
         # Since when the files of known plugins have been missing.
         self._absent: dict[str, float] = {}
+        # Of the plugins that have connected since the node started, by file name. The log may not have them.
+        self._info_by_file: dict[str, PluginInfo] = {}
         # By path. Complete before `run`.
         self.call_handlers: dict[str, CallHandler] = {schema.START: self._start}
         self.running: dict[str, RunningPlugin] = {}
@@ -100,6 +103,8 @@ class Plugins:
         self.on_plugin_disconnected: list[Callable[[str], None]] = []
         # Called with the name of a plugin whose program file was deleted, after `on_plugin_disconnected`.
         self.on_plugin_deleted: Callable[[str], None] = lambda plugin: None
+        # Called once a second.
+        self.on_poll: Callable[[], None] = lambda: None
 
     # -- calls to plugins, and their configuration --
 
@@ -150,6 +155,13 @@ class Plugins:
         rows = plugins.nodes_by_plugin(self._node.states[0]).get(name, {})
         return next((_decode_info(row.value) for row in rows.values()), None)
 
+    def find_installed(self, name: str) -> PluginInfo | None:
+        """The description of a plugin that has connected to any node before, if this node has the file that it ran."""
+        rows = plugins.nodes_by_plugin(self._node.states[0]).get(name, {})
+        own_first = sorted(rows, key=lambda node: node != self._node.node_id)
+        infos = [*self._info_by_file.values(), *(_decode_info(rows[node].value) for node in own_first)]
+        return next((info for info in infos if info.no == name and os.path.isfile(self._directory / info.name)), None)
+
     def config(self, name: str) -> bytes:
         """The configuration of a plugin as a JSON object; empty without one."""
         row = plugins.find_plugin(self._node.states[0], 0, name)
@@ -189,6 +201,7 @@ class Plugins:
 
     def on_connected(self, info: PluginInfo) -> None:
         self.on_disconnected(info.no)
+        self._info_by_file[info.name] = info
         plugin = self.running[info.no] = RunningPlugin(info, self.config(info.no), self._node.now_ms)
         self._start_task(self._put_in_force(plugin))
         self.on_plugin_connected(info)
@@ -303,6 +316,7 @@ class Plugins:
                 if found and host_task is None:
                     host_task = asyncio.ensure_future(self._run_host())
                 self._remove_absent({*found})
+                self.on_poll()
                 await self._apply_table()
                 await asyncio.sleep(POLL_INTERVAL_S)
         finally:
@@ -322,6 +336,9 @@ class Plugins:
 
     def _remove_absent(self, found: set[str]) -> None:
         """Unregister this node's plugins whose files have been missing for ten minutes. Called once a second."""
+        for file in self._info_by_file.keys() - found:
+            if self._info_by_file[file].no not in self.known_plugins():
+                del self._info_by_file[file]
         if not plugins.table_version(self._node.states[0]):
             return
         now = time.monotonic()
@@ -334,6 +351,12 @@ class Plugins:
         for name, since in self._absent.items():
             if now - since > ABSENT_LIMIT_S:
                 self._absent[name] = now  # one proposal is enough; it waits for a leader
+                log.warning(
+                    "removing the plugin %s from this node, because its file has been missing for %g s; unless "
+                    "another node runs it, it will never receive the messages that were queued for it",
+                    name,
+                    ABSENT_LIMIT_S,
+                )
                 self._node.propose_unchecked(0, PutPlugin(self._node.node_id, name))
 
     async def _apply_table(self) -> None:

@@ -72,9 +72,9 @@ class PreSendHooks:
         self._last_refusal = clock.now_ms() * 2_000
 
     def add(self, hook: PreSendHook) -> None:
-        """Add a hook at its configured position, or else behind those of the same priority."""
+        """Add or move a hook to its configured position, or else behind those of the same priority."""
         hook.configure(self._configs.get(hook.name))
-        self._set_hooks((*self.hooks, hook))
+        self._set_hooks([*(each for each in self.hooks if each is not hook), hook])
 
     def remove(self, hook: PreSendHook) -> None:
         self._set_hooks(each for each in self.hooks if each is not hook)
@@ -85,6 +85,10 @@ class PreSendHooks:
         for hook in self.hooks:
             hook.configure(configs.get(hook.name))
         self._set_hooks(self.hooks)
+
+    def required_names(self) -> list[str]:
+        """The hooks that `wukong.beforeSend` lists with `onFailure: refuse`, whether or not they exist."""
+        return [name for name, config in self._configs.items() if config.refuses_on_failure]
 
     def _set_hooks(self, hooks: Iterable[PreSendHook]) -> None:
         self.hooks = tuple(sorted(hooks, key=lambda each: each.order))

@@ -370,6 +370,13 @@ NODE_CASES = {
         NodeMetrics(plugins_failing={"a.wkp": "it ended with status 3"}),
         ["warning the plugin a.wkp is not running on node 7: it ended with status 3"],
     ),
+    "plugins in wukong.beforeSend that check no messages": (
+        NodeMetrics(plugins_absent={"broken": True, "misspelled": False}),
+        [
+            "warning the plugin broken is not running on node 7 as a pre-send hook; messages are held back",
+            "warning the plugin misspelled is not running on node 7 as a pre-send hook; messages are stored unchecked",
+        ],
+    ),
     "a bot that does not respond": (
         NodeMetrics(bots_failing=[FailingProgram("helper\n", "HTTP 503", 700)]),
         ["warning the bot helper\\n has not responded for 11 min: HTTP 503"],

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from tests.plugins.fake_plugin import install_fake_plugin
 from tests.scenarios.conftest import Clients, open_clients
 from tests.support.files import file_settings, upload
 from tests.support.hook_endpoint import (
@@ -22,6 +23,7 @@ from tests.support.hook_endpoint import (
 from tests.support.http import open_api, payload_of
 from tests.support.server import ServerProcess, changed
 from tests.support.wire import PERSON, SUCCESS, Kind, Unanswered, unique
+from wukong.constants import SYNC_ONCE
 from wukong.pre_send_hooks.hook import FAILURES_LIMIT_COUNT
 
 Servers = Callable[..., ServerProcess]
@@ -260,5 +262,26 @@ async def test_a_hook_is_told_the_file_in_a_text_that_a_worker_has_received(
         await api.create(room := unique("g"), ["ann"])
         url = await upload(api, "ann", room, b"picture")
         await (await clients.connect("ann")).send(room, f"look: {url}".encode())
-    (request,) = back_end.requests
-    assert request.body["files"] == [{"id": url.split("/")[4], "size": 7, "type": "image/png"}]
+        other = await upload(api, "ann", room, b"picture")
+        await (await clients.connect("ann")).send(room, other.encode(), flags=SYNC_ONCE)
+    assert [request.body.get("files") for request in back_end.requests] == [
+        [{"id": each.split("/")[4], "size": 7, "type": "image/png"}] for each in (url, other)
+    ]
+
+
+async def test_a_required_plugin_that_cannot_start_holds_messages_back_after_a_restart(own_server: Servers) -> None:
+    server = own_server(wukong={"beforeSend": [{"plugin": "probe", "onFailure": "refuse"}], "workers": 1})
+    path = install_fake_plugin(server.directory / "plugins")
+    await asyncio.to_thread(server.start)
+    async with open_api(server.http_url) as api, asyncio.timeout(30):
+        while not await api.get("/plugins"):
+            await asyncio.sleep(0.05)
+        await api.post("/pluginconfig/probe", {"node_id": 1, "config": {}})  # follows the plugin's own row in the log
+    server.kill()
+    path.chmod(0o600)
+    await asyncio.to_thread(server.start)
+    async with open_clients(server) as clients:
+        alice = await clients.connect("alice")
+        alice.leaving = True
+        with pytest.raises(Unanswered):
+            await alice.send("bob", b"bad", kind=PERSON)

@@ -7,6 +7,7 @@ import msgspec
 
 from wukong.api.http.fields import CLIENT_MSG_NO
 from wukong.channel.schema.ids import ChannelId
+from wukong.config.pre_send_hooks import PreSendHookConfig
 from wukong.pre_send_hooks.hook import OUTCOMES
 from wukong.pre_send_hooks.pipeline import HookRecord, PreSendHooks
 from wukong.util.metrics import quantile
@@ -90,3 +91,10 @@ def hook_statuses(hooks: PreSendHooks) -> list[HookStatus]:
         )
         for hook in hooks.hooks
     ]
+
+
+def find_absent_plugins(hooks: PreSendHooks, entries: Iterable[PreSendHookConfig]) -> dict[str, bool]:
+    """The plugins in `wukong.beforeSend` that check no messages now, each with whether it holds messages back."""
+    connected = {hook.name for hook in hooks.hooks if hook.is_connected.is_set()}
+    refusing = {hook.name for hook in hooks.hooks if hook.refuses_on_failure}
+    return {each.plugin: each.plugin in refusing for each in entries if each.plugin and each.plugin not in connected}
