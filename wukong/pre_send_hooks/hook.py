@@ -323,7 +323,7 @@ class PreSendHook:
 
         It is if it fails again and again while the hook accepts others."""
         key = _suspect_key(request)
-        suspect = self._suspects[key] = self._suspects.pop(key, None) or _SuspectMessage()
+        suspect = self._suspects[key] = self._suspects.pop(key, _SuspectMessage())
         if len(self._suspects) > SUSPECTS_LIMIT_COUNT:
             self._suspects.popitem(last=False)
         self._poison.record_failure(suspect)

@@ -276,7 +276,7 @@ async def test_a_required_plugin_that_cannot_start_holds_messages_back_after_a_r
     async with open_api(server.http_url) as api, asyncio.timeout(30):
         while not await api.get("/plugins"):
             await asyncio.sleep(0.05)
-        await api.post("/pluginconfig/probe", {"node_id": 1, "config": {}})  # follows the plugin's own row in the log
+        await api.post("/user/systemuids_add", {"uids": ["news"]})  # follows the plugin's row in the log of slot 0
     server.kill()
     path.chmod(0o600)
     await asyncio.to_thread(server.start)
