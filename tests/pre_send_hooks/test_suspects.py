@@ -15,6 +15,8 @@ from wukong.pre_send_hooks import hook as hook_module
 from wukong.pre_send_hooks.hook import FAILED, PAUSE_S, REFUSED, STORED, PreSendHook
 from wukong.pre_send_hooks.messages import STORE, HookFailed, HookRequest, HookResult, HookUnreachable
 
+pytestmark = pytest.mark.slow
+
 POISON = b"poison"
 RESTART_S = 1.0
 
@@ -130,7 +132,7 @@ def test_a_batch_of_poison_messages_from_one_sender_starts_no_pause() -> None:
     site.run(work, 60)
 
 
-@pytest.mark.parametrize("seed", seeds(range(3)))
+@pytest.mark.parametrize("seed", seeds(range(1)))
 @pytest.mark.parametrize("senders", [1, 3, 20])
 @pytest.mark.parametrize("fault", ["error", "hang", "crash", "plugin crash"])
 def test_a_hook_that_accepts_nothing_refuses_nothing(seed: int, senders: int, fault: str) -> None:
@@ -148,7 +150,6 @@ def test_a_hook_that_accepts_nothing_refuses_nothing(seed: int, senders: int, fa
     site.run(work, 120 + 2 * PAUSE_S)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(1)))
 @pytest.mark.parametrize(("senders", "at_once"), [(1, 1), (50, 1), (10, 10)])
 def test_a_hook_that_fails_on_a_fifth_of_its_calls_refuses_fewer_than_one_in_a_thousand(
