@@ -245,6 +245,22 @@ outboxTest(
 );
 
 outboxTest(
+  "a closed tab's message that was sent does not return as failed after a new installation",
+  async ({ world, team, client, chat, openTab }) => {
+    world.answers.send = never;
+    chat.send("a");
+    const other = await openTab();
+    client.stop();
+    await world.whileDisconnected(() => {
+      world.installation = "second";
+      team.rows = [];
+      other.client.resume();
+    });
+    assert.deepEqual([statesOf(other.chat), waitingKeys(world)], [[], []]);
+  },
+);
+
+outboxTest(
   "a silent tab has a second to answer, and what the storage has lost is not taken over",
   async ({ world, team, client, chat, openTab }) => {
     const other = await openTab();

@@ -230,7 +230,7 @@ export class Outbox {
     for (const item of this.#items.all) {
       const error = item.findObstacle(this.#context.connection);
       if (item.found) {
-        this.#items.endHere(item, {});
+        this.#items.end(item, {});
       } else if (error && !item.error && this.#items.has(item)) {
         this.#items.fail(item, error);
       }
