@@ -623,6 +623,19 @@ async def test_no_failed_request_makes_the_next_run_lose_commands(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("url_part", ["/channel/messagesync", "/subscribers"])
+async def test_no_failed_request_makes_the_next_run_lose_unread_messages(sides: Sides, url_part: str) -> None:
+    data = one_group()
+    data.talks["a"][2, "g"] = Talk(1)
+    async with FlakyServer(data) as old:
+        old.url_part = url_part
+        assert not (await sides.run(old)).is_equal
+        data.append((2, "g"), "b", b"m", number="n4", second=1_760_000_000, message_id=(1 << 50) + 4)
+        assert (await sides.run(old)).is_equal
+    assert [each["unread"] for each in await sides.api.post("/conversation/sync", {"uid": "a", "msg_count": 1})] == [3]
+
+
+@pytest.mark.slow
 async def test_commands_wait_for_a_member_who_joins_during_the_run(
     sides: Sides, monkeypatch: pytest.MonkeyPatch
 ) -> None:

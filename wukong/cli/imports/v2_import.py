@@ -251,10 +251,13 @@ class Importer(Transfer):
 
     async def _copy_conversations(self) -> None:
         self.progress.start_stage("conversations", self.state.count("chats"))
+        # Their members may be missing, and would count as former members who have missed the later messages.
+        failed = {each.channel for each in self.state.channels() if each.error and each.channel.type != PERSON}
 
         async def put(item: tuple[ChannelId, list[tuple[str, int, int]]]) -> None:
             channel, positions = item
-            await self._put_conversations(channel, positions)
+            if channel not in failed:
+                await self._put_conversations(channel, positions)
             self.progress.advance(len(positions))
 
         await process_concurrently(self.state.conversations(), put)
