@@ -267,3 +267,9 @@ async def test_a_hint_tells_a_wrong_item_from_a_wrong_list(api: Api) -> None:
         ("/conversation/syncMessages", {"channels": [{"channel_id": 1}]}, "`channels.channel_id` is number 1; it"),
     ):
         assert (await api.call("POST", path, body)).body["hint"].startswith(start)
+
+
+async def test_a_request_that_equals_its_example_gets_no_hint_about_an_empty_list(api: Api) -> None:
+    answer = await api.call("POST", "/import/tokens", {"tokens": []})
+    assert answer.status == 200
+    assert "x-wukong-hint" not in answer.headers

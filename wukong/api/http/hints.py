@@ -94,6 +94,9 @@ def _is_blank(character: str) -> bool:
 
 def describe_missing(fields: dict[str, str], example: Any) -> str:
     """Write the hint that names a request's missing fields and shows a working example; "" if none is missing."""
+    if isinstance(example, dict):
+        # An empty list is right if the example has one.
+        fields = {name: text for name, text in fields.items() if example.get(name) != []}
     if not fields:
         return ""
     problems = (f"`{name}` is missing or empty: {_to_sentence(text)}" for name, text in fields.items())
