@@ -226,6 +226,21 @@ async def test_a_crash_differs_from_an_unreachable_back_end(stays_down: bool) ->
         assert await failure_of(client) is Outcome.CONNECTION_LOST
 
 
+async def test_a_hook_that_crashes_on_a_reused_connection_has_seen_the_request() -> None:
+    async def crash_on_second(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"[1]")
+        writer.write(OK + b"Content-Length: 0\r\n\r\n")
+        await reader.readuntil(b"[2]")
+        backend.close()
+        writer.close()
+
+    async with transport_to(crash_on_second) as (client, backend):
+        await client.request(b"[1]", {}, follow_redirects=False)
+        with pytest.raises(DeliveryFailed, match="nothing listens") as failure:
+            await client.request(b"[2]", {}, follow_redirects=False)
+    assert failure.value.outcome is Outcome.CONNECTION_LOST
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("resets", [False, True])
 async def test_a_back_end_may_close_the_connection_after_each_response(resets: bool) -> None:
