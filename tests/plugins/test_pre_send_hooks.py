@@ -174,20 +174,25 @@ async def test_a_broken_plugin_holds_messages_back_only_while_it_is_required(
     await until(lambda: env.names)
 
 
+@pytest.mark.parametrize("is_older_late", [False, True])
 async def test_the_older_file_takes_over_without_a_gap_when_the_newer_is_deleted(
-    quick_starts: None, env: HookEnvironment
+    quick_starts: None, env: HookEnvironment, is_older_late: bool
 ) -> None:
     def files() -> list[str]:
         return [each.info.name for each in env.plugins.running.values()]
 
     env.configure()
-    install_fake_plugin(env.folder, file="old")
+    older = install_fake_plugin(env.folder / "away", file="old")
+    os.utime(older, (1, 1))
+    newer = install_fake_plugin(env.folder / "away", file="new")
+    first, second = (newer, older) if is_older_late else (older, newer)
+    first.rename(env.folder / first.name)
     await until(files)
     changes: list[list[str]] = []
     env.chain.on_change.append(lambda: changes.append(env.names))
-    newer = install_fake_plugin(env.folder, file="new")
-    await until(lambda: files() == ["new.wkp"])
-    newer.unlink()
+    second.rename(env.folder / second.name)
+    await until(lambda: files() == ["new.wkp"] and "newer" in str(env.plugins.problems))
+    (env.folder / newer.name).unlink()
     await until(lambda: files() == ["old.wkp"])
     assert not env.plugins.problems
     assert not changes, "a worker would store messages unchecked in between"

@@ -34,6 +34,9 @@ class PluginOwner(ProgramOwner, Protocol):
 
     call_handlers: dict[str, CallHandler]
 
+    def on_identified(self, info: PluginInfo) -> None:
+        """A program has described itself. `on_connected` follows, unless a newer one provides the same plugin."""
+
     def on_connected(self, info: PluginInfo) -> None: ...
 
     def on_disconnected(self, name: str) -> None: ...
@@ -100,6 +103,11 @@ class PluginHost:
             connection.respond(frame.number, framing.FAILED, b"no plugin connected under this name")
             return
         program = self._programs.find_by_pid(connection.pid)
+        if program is not None:
+            self._programs.record_connected(program, info.no)
+            # The node finds the file by this name later, and a wrapper script or a link would report another.
+            info = replace(info, name=program.path.name)
+        self._owner.on_identified(info)
         for other in self._programs.programs_of(info.no):
             if program is not None and other is not program and not other.is_replaced:
                 older, newer = (program, other) if program.is_older(other) else (other, program)
@@ -110,10 +118,6 @@ class PluginHost:
         if connection.is_closed or self._stopping is not None:
             return
         self._plugins[info.no] = connection
-        if program is not None:
-            self._programs.record_connected(program, info.no)
-            # The node finds the file by this name later, and a wrapper script or a link would report another.
-            info = replace(info, name=program.path.name)
         self._owner.on_connected(info)
         await self._answer(connection, frame, info)
         if program is None or program.is_ready:

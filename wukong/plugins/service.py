@@ -199,9 +199,11 @@ class Plugins:
 
     # -- events and calls from the host --
 
+    def on_identified(self, info: PluginInfo) -> None:
+        self._info_by_file[info.name] = info
+
     def on_connected(self, info: PluginInfo) -> None:
         self.on_disconnected(info.no)
-        self._info_by_file[info.name] = info
         plugin = self.running[info.no] = RunningPlugin(info, self.config(info.no), self._node.now_ms)
         self._start_task(self._put_in_force(plugin))
         self.on_plugin_connected(info)
