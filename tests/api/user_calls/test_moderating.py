@@ -121,7 +121,7 @@ async def test_a_call_that_was_let_through_stores_nothing_after_the_role_was_tak
     [message_id], slots = await send_many(api, 1), api.stack.use_cases.slots
     execute, is_checked, may_go_on = slots.execute, asyncio.Event(), asyncio.Event()
 
-    async def execute_later(key: str, command: Command, submit: None) -> Any:
+    async def execute_later(key: str, command: Command, submit: None = None) -> Any:
         monkeypatch.undo()
         is_checked.set()
         await may_go_on.wait()
