@@ -204,14 +204,15 @@ async def test_a_failed_purge_is_reported_and_repeated(env: Environment, monkeyp
     assert not env.has_secret()
 
 
-def test_deleted_keys_leave_the_manifest_and_the_text_log(tmp_path: Path) -> None:
+async def test_deleted_keys_leave_the_manifest_and_the_text_log(tmp_path: Path) -> None:
     keys = [b"%04d" % number + SECRET.encode() for number in range(3)]
     with closing(RocksStore(tmp_path, write_buffer_bytes=64 * KIB, has_secondaries=False)) as store:
         store.write({key: random.randbytes(8 * KIB) for key in keys})
         store.compact(keys[0], b"1")
         store.write(dict.fromkeys(keys))
         store.compact(keys[0], b"1")
-        assert {path[:3] for _, path in find_in_files(tmp_path, [SECRET])} == {"LOG", "MAN"}
+        # RocksDB's thread may report the end of a compaction before it has deleted the replaced files.
+        await until(lambda: {path[:3] for _, path in find_in_files(tmp_path, [SECRET])} == {"LOG", "MAN"})
         store.remove_logged_keys()
         assert not find_in_files(tmp_path, [SECRET])
 

@@ -20,7 +20,8 @@ async def test_a_plugin_that_disconnects_while_an_older_one_stops_does_not_count
     ours, theirs = socket.socketpair()
     transport, _ = await asyncio.get_running_loop().create_unix_connection(lambda: connection, sock=ours)
     connection._handle_frame(framing.Frame(framing.CONNECT, 1, "words"))
-    older, newer = (SimpleNamespace(is_replaced=False, is_older=lambda other, is_it=is_it: is_it) for is_it in (1, 0))
+    older = SimpleNamespace(is_replaced=False)
+    newer = SimpleNamespace(is_older=lambda other: False, path=Path("words.wkp"))
 
     async def retire(program: object) -> None:
         transport.abort()
@@ -35,7 +36,7 @@ async def test_a_plugin_that_disconnects_while_an_older_one_stops_does_not_count
     host.handle_request(connection, framing.Frame(framing.REQUEST, 2, schema.START, body=protobuf.encode(info)))
     await asyncio.gather(*host._tasks)
     theirs.close()
-    assert (host._plugins, owner.mock_calls) == ({}, [])
+    assert (host._plugins, owner.mock_calls) == ({}, [call.on_identified(info)])
 
 
 async def test_a_plugin_that_was_started_by_hand_stays_when_the_last_program_is_deleted() -> None:
