@@ -211,10 +211,10 @@ async def test_deleted_keys_leave_the_manifest_and_the_text_log(tmp_path: Path) 
         store.compact(keys[0], b"1")
         store.write(dict.fromkeys(keys))
         store.compact(keys[0], b"1")
-        # RocksDB's thread may report the end of a compaction before it has deleted the replaced files.
+        # RocksDB's thread may report the end of a compaction or flush before it has deleted the replaced files.
         await until(lambda: {path[:3] for _, path in find_in_files(tmp_path, [SECRET])} == {"LOG", "MAN"})
         store.remove_logged_keys()
-        assert not find_in_files(tmp_path, [SECRET])
+        await until(lambda: not find_in_files(tmp_path, [SECRET]))
 
 
 async def test_an_erasure_covers_its_message_and_every_other_kind_of_row(env: Environment) -> None:
