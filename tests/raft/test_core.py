@@ -36,7 +36,7 @@ def group(node_id: int = 1, others: tuple[int, ...] = ()) -> RaftGroup:
 
 
 def files_and_threads() -> set[object]:
-    """What this process has open. The files and threads that earlier tests have left may end at any time."""
+    """The open files and the threads of this process. Leftovers of earlier tests may end at any time."""
     found: set[object] = set(threading.enumerate())
     for descriptor in list(Path("/proc/self/fd").glob("*")):
         with contextlib.suppress(FileNotFoundError):

@@ -55,7 +55,7 @@ class HookRequest(QuestionBody, frozen=True, gc=False, kw_only=True):
     channel: ChannelId = ChannelId(0, "")
     """Where the message would be stored."""
     is_cmd: bool = False
-    """It would be stored among the channel's command messages. A client's message never is, even with `sync_once`."""
+    """Whether the message would be stored as a command message. A client's message never is, even with `sync_once`."""
     session: int = 0
     """0 for messages from the HTTP API and from bots."""
     is_user_change: bool = False

@@ -116,7 +116,9 @@ class RetentionPreview:
             yield page
 
     def _stored_logs(self, channel: ChannelId, head: Head, first_s: int | None) -> list[_StoredLog]:
-        """Those of a channel's two logs that have messages. first_s: time of the normal message at its first seq."""
+        """A channel's logs of messages and of command messages, without empty logs.
+
+        first_s: time of the normal message at the channel's first seq."""
         logs = []
         for is_cmd, oldest_s in ((False, first_s), (True, None)):
             first, last = head.ends(is_cmd=is_cmd)

@@ -43,9 +43,10 @@ class KeptFlags:
         return await self._node.submit(slot, command, partial(self._add_flags, wrap, True))
 
     async def _keep_mute(self, uid: str, slot: int, command: Command, wrap: Wrap | None) -> Reply | None:
-        """PutChannel makes a timed mute permanent, so a second command follows it immediately and restores the end.
+        """Propose a user's flags, and keep the end of their mute.
 
-        Both have the same guard, so neither is applied after another change of the mute."""
+        PutChannel makes a timed mute permanent, so a second command follows it immediately and restores the end. Both
+        have the same guard, so neither is applied after another change of the mute."""
         mute = restrictions_of(self._node.states[slot], uid).mute
         if wrap is None or mute is None or not mute.until_ms or mute.is_expired(self._node.now_ms):
             return await self._keep_send_ban(slot, command, wrap)
