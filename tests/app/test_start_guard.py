@@ -8,7 +8,7 @@ import pytest
 
 from tests.config.loading import BARE, load, without_file
 from wukong.app.server import Server
-from wukong.app.start_guard import find_refusals, record_clean_start, record_site
+from wukong.app.start_guard import find_refusals, record_site, record_start
 from wukong.errors import ListenError
 from wukong.store.datadir import DataDir, Formation, write_restored_info
 
@@ -16,6 +16,7 @@ DATA = Path("wukongdata/data")
 LOCAL = "rootDir: wukongdata\naddr: 127.0.0.1:1\nwsAddr: 127.0.0.1:2\n"
 SITE = "tokenAuthOn: true\nwukong.trustedProxies: 127.0.0.1"
 SLIP = "tokenAuthOn: yes"
+CLUSTER = {"WK_CLUSTER_INITNODES": "1001@127.0.0.1:3 1002@127.0.0.1:4", "WK_CLUSTER_SECRET": "s" * 32}
 
 
 def with_file(content, **variables):
@@ -26,14 +27,16 @@ def start(config):
     """Return the reasons for the refusal, or "" after a start."""
     if not (refusals := find_refusals(config)):
         directory = DataDir(config.data_dir, node_id=1001, slot_count=1)
-        record_clean_start(config, directory)
+        record_start(config, directory)
         record_site(config, directory)
         directory.close()
     return "\n".join(refusals)
 
 
-def start_earlier_version():
-    DataDir(DATA, node_id=1001, slot_count=1).close()
+def start_earlier_version(**fields):
+    directory = DataDir(DATA, node_id=1001, slot_count=1)
+    directory.update(**fields)
+    directory.close()
 
 
 @pytest.mark.parametrize(
@@ -52,7 +55,44 @@ def test_the_data_of_a_public_site_does_not_open_as_a_trial(variables):
 def test_a_site_that_is_configured_by_variables_restarts_only_with_them():
     for _ in range(2):
         assert not start(without_file(DEFAULT_WK_TOKENAUTHON="true", WK_ADDR=":1"))
-        assert "environment variables" in start(without_file())
+        refusal = start(without_file())
+        assert "environment variables" in refusal and "docs/security.md#starts-without" in refusal
+
+
+@pytest.mark.parametrize("variables", [{}, {"DEFAULT_WK_TOKENAUTHON": "true"}], ids=str)
+def test_a_node_of_a_public_cluster_does_not_start_without_its_file_and_its_token(variables):
+    for _ in range(2):
+        assert not start(with_file(f"{SITE}\nmanagerToken: token", **CLUSTER))
+        refusal = start(without_file(**CLUSTER, **variables))
+        assert "WUKONG_CONFIG" in refusal and "COMPOSE_PROJECT_NAME" in refusal
+
+
+@pytest.mark.parametrize("variables", [{"WK_MANAGERTOKEN": "token"}, {"WK_TOKENAUTHON": "false"}], ids=str)
+def test_a_token_or_the_override_opens_a_clusters_data_only_for_one_start(variables):
+    assert not start(with_file(SITE, **CLUSTER))
+    assert not start(without_file(**CLUSTER, **variables))
+    assert start(without_file(**CLUSTER))
+
+
+def test_a_public_cluster_that_never_had_a_token_for_its_api_restarts_with_its_variables():
+    for _ in range(2):
+        assert not start(without_file(**CLUSTER, DEFAULT_WK_TOKENAUTHON="true", WK_ADDR=":1"))
+        assert start(without_file(**CLUSTER))
+
+
+def test_a_cluster_that_never_required_tokens_starts_without_its_file():
+    assert not start(with_file("wukong.trustedProxies: 127.0.0.1", **CLUSTER))
+    assert not start(without_file(**CLUSTER))
+
+
+def test_no_upgrade_stops_a_cluster_that_has_run_without_its_file():
+    start_earlier_version(site={"data": str(DATA.resolve()), "file": "/secrets/wk.yaml"})
+    for _ in range(2):
+        assert not start(without_file(**CLUSTER))
+        assert not start(without_file(**CLUSTER))
+        assert not start(with_file(SITE, **CLUSTER))
+        assert start(without_file(**CLUSTER))
+        start_earlier_version()
 
 
 def test_the_override_opens_a_site_only_for_one_start():
@@ -74,11 +114,12 @@ def test_a_start_with_a_file_that_is_not_a_public_sites_clears_the_record(conten
     assert not start(without_file())
 
 
-async def test_a_start_that_fails_on_a_taken_port_keeps_the_record():
+@pytest.mark.parametrize("variables", [{}, CLUSTER], ids=["single", "cluster"])
+async def test_a_start_that_fails_on_a_taken_port_keeps_the_record(variables):
     assert not start(with_file(SITE))
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ListenError):
         await Server(with_file(f"httpAddr: 127.0.0.1:{taken.getsockname()[1]}\nwukong.slotCount: 1")).start()
-    assert start(without_file())
+    assert start(without_file(**variables))
 
 
 def test_a_new_or_restored_directory_refuses_a_slip():

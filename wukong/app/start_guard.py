@@ -5,6 +5,8 @@ It never consults replicated state, because the decision must precede any contac
 
 from pathlib import Path
 
+import msgspec
+
 from wukong.config import Config
 from wukong.errors import DataError
 from wukong.store.datadir import DataDir, read_info
@@ -12,8 +14,18 @@ from wukong.store.datadir import DataDir, read_info
 # The number of the last start without slips. Earlier versions count their starts but leave this field unchanged, so it
 # no longer matches after a rollback, during which a slip may have been added.
 _CLEAN_START = "clean_start"
-# The resolved paths of the data directory and the configuration file with which a public site last started.
 _SITE = "site"
+_MANUAL = "docs/security.md#starts-without-a-configuration-file"
+
+
+class _Site(msgspec.Struct):
+    """How a public site last started. The paths are resolved, and `file` is empty if only variables configured it."""
+
+    data: str
+    file: str = ""
+    has_manager_token: bool = False
+    start: int = -1
+    """The number of the node's last start, unless 0.13 has run since. That version doesn't guard clusters."""
 
 
 def find_refusals(config: Config) -> list[str]:
@@ -33,38 +45,67 @@ def find_refusals(config: Config) -> list[str]:
 
 def explain_refused_trial(config: Config) -> str:
     """Return an error text if this configuration would open a public site's data to anyone, and otherwise ""."""
-    if config.file or config.token_auth_on or config.is_token_auth_specified or not config.cluster.is_single_node:
+    site, starts = _read_site(config.data_dir)
+    is_open_on_purpose = config.is_token_auth_specified and not config.token_auth_on
+    if site is None or config.file or is_open_on_purpose:
         return ""
-    site = describe_public_site(config.data_dir)
-    return site and (
-        f"{site}. Without that configuration, anyone could log in as any user. Start the site's service or container "
-        "instead, for example with `systemctl start wukong`"
+    if config.cluster.is_single_node:
+        is_refused = not config.token_auth_on
+        danger, advice = "log in as any user", ", for example with `systemctl start wukong`"
+    else:
+        # A cluster stores tokenAuthOn, but not the token of its API. Under 0.13, a site may have lost both long ago.
+        loses_protection = site.has_manager_token or not config.token_auth_on
+        is_refused = loses_protection and not config.manager_token and site.start == starts
+        danger = "read and send all messages"
+        advice = (
+            ". With Compose, run `docker compose up` in the directory whose .env has the site's settings, such as "
+            "WUKONG_CONFIG, or set COMPOSE_PROJECT_NAME to start a separate trial"
+        )
+    if not is_refused:
+        return ""
+    return (
+        f"{_describe(site)}. Without that configuration, anyone could {danger}. Start the site with its "
+        f"configuration{advice}. To remove its protection on purpose, see {_MANUAL}"
     )
 
 
 def describe_public_site(data_dir: Path) -> str:
     """Return a sentence about the public site that uses a data directory, or "" if there is none."""
+    site, _ = _read_site(data_dir)
+    return _describe(site) if site else ""
+
+
+def _describe(site: _Site) -> str:
+    source = f"the configuration file {site.file}" if site.file else "environment variables"
+    return f"{site.data} contains the data of a public site, which last started with {source}"
+
+
+def _read_site(data_dir: Path) -> tuple[_Site | None, int]:
+    """Return the public site that uses a data directory, if any, and the number of the directory's last start."""
     try:
-        info = read_info(data_dir)
-    except (DataError, OSError):
-        return ""
-    site = info.fields.get(_SITE) if info else None
-    if not isinstance(site, dict) or site.get("data") != str(data_dir.resolve()):
-        return ""
-    source = f"the configuration file {site['file']}" if site.get("file") else "environment variables"
-    return f"{site['data']} contains the data of a public site, which last started with {source}"
+        if (info := read_info(data_dir)) is None:
+            return None, 0
+        site = msgspec.convert(info.fields.get(_SITE), _Site)
+    except (DataError, OSError, msgspec.ValidationError):
+        return None, 0
+    return site if site.data == str(data_dir.resolve()) else None, info.starts
 
 
-def record_clean_start(config: Config, directory: DataDir) -> None:
-    """Make later starts refuse slips, if this one has none. Blocks for two fsyncs."""
+def record_start(config: Config, directory: DataDir) -> None:
+    """Keep the guards in force for later starts, even if this one fails. Blocks for up to four fsyncs."""
     if not config.slips:
         directory.update(**{_CLEAN_START: directory.starts})
+    site, _ = _read_site(config.data_dir)
+    if site and site.start == directory.starts - 1:
+        site.start = directory.starts
+        directory.update(**{_SITE: msgspec.to_builtins(site)})
 
 
 def record_site(config: Config, directory: DataDir) -> None:
     """Record whether a public site uses the directory. Blocks for two fsyncs if that has changed."""
     if config.token_auth_on and (config.wukong.trusted_proxies or config.public_client_addresses()):
         file = str(config.file.resolve()) if config.file else ""
-        directory.update(**{_SITE: {"data": str(config.data_dir.resolve()), "file": file}})
+        site = _Site(str(config.data_dir.resolve()), file, bool(config.manager_token), directory.starts)
+        directory.update(**{_SITE: msgspec.to_builtins(site)})
     elif config.file:
         directory.update(**{_SITE: None})
