@@ -70,11 +70,30 @@ def load_dev_node(variables: dict[str, str], *, count: int = 3, first: int = 100
 
 
 @pytest.mark.parametrize("name", [name for name in SERVICES if name.startswith("node")])
-def test_plain_compose_is_a_trial_that_still_warns_about_tokens(name: str) -> None:
+def test_plain_compose_is_a_trial_without_warnings(name: str) -> None:
     config, warnings = load_in_container(compose_environment(SERVICES[name], {}))
     assert list_offers(config) == (EVERYTHING if name == "node1" else EVERYTHING - {"demo"})
-    assert (config.trusts_remote_clients, config.is_container_demo, config.log_level) == (True, False, "INFO")
-    assert warnings == {"managerToken", "tokenAuthOn", "external.ip"}
+    assert (config.trusts_remote_clients, config.is_container_demo, config.log_level) == (True, True, "INFO")
+    assert warnings == set()
+
+
+@pytest.mark.parametrize("variables", [{"WUKONG_HOST": "im.example"}, {"WUKONG_CONFIG": "./empty.yaml"}], ids=str)
+def test_a_compose_cluster_that_is_no_trial_warns_about_its_missing_tokens(variables):
+    _, warnings = load_in_container(compose_environment(SERVICES["node1"], variables))
+    assert {"managerToken", "tokenAuthOn"} <= warnings
+
+
+@pytest.mark.parametrize("name", [name for name in SERVICES if name.startswith(("node", "front"))])
+def test_other_containers_get_an_address_in_their_own_network(name):
+    config, _ = load_in_container(compose_environment(SERVICES[name], {}))
+    assert config.intranet.tcp_addr == f"{name}:{config.tcp_addr.port}"
+
+
+def test_only_the_service_that_can_build_the_image_pulls_it():
+    services = {name: each for name, each in SERVICES.items() if "WUKONG_IMAGE" in each["image"]}
+    pulling = [name for name, each in services.items() if each.get("pull_policy") != "never"]
+    assert pulling == [name for name, each in services.items() if "build" in each] == ["secret"]
+    assert all("secret" in each["depends_on"] for name, each in services.items() if name != "secret")
 
 
 def test_only_node1_publishes_the_demo_and_no_variable_changes_its_address() -> None:

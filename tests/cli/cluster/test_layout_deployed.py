@@ -41,7 +41,7 @@ def config_of(name: str) -> tuple[Config, list[str]]:
 @pytest.mark.parametrize("name", NODES)
 def test_compose_node_configuration_is_valid(name: str) -> None:
     config, warnings = config_of(name)
-    assert [warning.partition(":")[0] for warning in warnings] == ["managerToken", "tokenAuthOn", "external.ip"]
+    assert warnings == []
     assert config.root_dir == Path("/data")
     assert str(config.cluster.server_addr) == f"{name}:{config.cluster.addr.port}"
     assert config.cluster.api_url == f"http://{name}:{config.http_addr.port}"
@@ -90,7 +90,7 @@ def test_no_port_is_published_twice() -> None:
 @pytest.mark.parametrize("name", FRONTS)
 def test_compose_front_configuration(name: str) -> None:
     config, warnings = config_of(name)
-    assert [warning.partition(":")[0] for warning in warnings] == ["external.ip"]
+    assert warnings == []
     assert config.cluster.is_front and config.cluster.node_id not in (1001, 1002, 1003, 1004, 1005)
     assert config.cluster.seeds == config_of("node1")[0].cluster.init_nodes
     assert services()[name]["volumes"] == ["secret:/secrets:ro"]

@@ -137,3 +137,11 @@ def test_a_node_that_differs_from_the_others_is_named(change: dict, level: str, 
     reports = [NodeReport(url, bodies={"/file/status": msgspec.json.encode(each)}) for url, each in statuses.items()]
     [finding] = [each for each in file_nodes.evaluate_nodes(reports) if each.level != "ok"]
     assert (finding.level, finding.text.startswith(f"b: {text}")) == (level, True)
+
+
+@pytest.mark.parametrize(("is_container", "level"), [(False, "warning"), (True, "note")])
+def test_a_container_does_not_blame_a_file_port_that_only_its_host_publishes(is_container, level, monkeypatch):
+    monkeypatch.setattr(file_nodes, "is_server_container", lambda _: is_container)
+    status = msgspec.structs.replace(HEALTHY, url=f"http://127.0.0.1:{free_ports(1)[0]}/wukong-files/")
+    report = NodeReport("http://127.0.0.1:1", bodies={"/file/status": msgspec.json.encode(status)})
+    assert [each.level for each in run(file_nodes.check_addresses([report]))] == [level]

@@ -4,6 +4,7 @@ Overdue deletions and downloads that await an upgrade are among the problems tha
 """
 
 import asyncio
+import os
 import re
 from collections import defaultdict
 from collections.abc import Sequence
@@ -11,6 +12,7 @@ from typing import Final
 
 from wukong.channel.messages.files.ids import FILE_MARKER, ID_CHARS
 from wukong.cli.common.output import format_count
+from wukong.cli.container.storage import is_server_container
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
 from wukong.cli.doctor.cluster import TIMEOUT_S, NodeReport
 from wukong.cli.doctor.file_store import CHECK, level_of
@@ -85,5 +87,7 @@ async def _check_address(url: str, node_url: str) -> CheckResult:
             cause = f"another server responds with status {answer.status}"
     except ApiError as error:
         cause = getattr(error, "text", str(error))
+    if is_loopback_url(url) and is_server_container(os.environ):
+        return not_checked(CHECK, f"{url}, which is an address of this container's host")
     advice = "correct wukong.files.url, or configure your proxy to forward /wukong-files/ to wukong.files.addr"
     return CheckResult(CHECK, WARNING, f"from this machine, {url} does not reach the file port: {cause}", advice)
