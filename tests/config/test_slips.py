@@ -173,6 +173,21 @@ def test_a_placeholder_is_not_a_secret(path, form):
     assert text.startswith(f"{path}: is a placeholder") and LONG_NAME not in text
 
 
+@pytest.mark.parametrize("path", SECRET_SETTINGS)
+def test_the_error_about_a_placeholder_explains_its_rotation(path):
+    old_paths = {
+        "managerToken": "oldManagerToken",
+        "backendToken": "oldBackendToken",
+        "manager.readonlyToken": "manager.oldReadonlyToken",
+        "cluster.secret": "cluster.oldSecret",
+        "jwt.secret": "jwt.oldSecret",
+    }
+    value = SECRET_SETTINGS[path] % f"${LONG_NAME}"
+    [text] = slips_of(f"{path}: {json.dumps([value])}", DEFAULT_WK_MANAGERTOKEN=SECRET)
+    assert text.endswith("rotate the secret: docs/security.md#change-a-secret-or-a-token")
+    assert re.findall(r"keep it in (\S+)", text) == ([old_paths[path]] if path in old_paths else [])
+
+
 @pytest.mark.parametrize("secret", ["$2b$12$abcdef", "$K7Q2ZP9X", "a${b}c", "${PREFIX}x81kd", "x:${B}:y"])
 def test_a_secret_may_contain_what_looks_like_a_placeholder(secret):
     assert slips_of("", WK_MANAGERTOKEN=secret) == []

@@ -58,7 +58,8 @@ def find_slips(settings: Sequence[Setting], environ: Mapping[str, str], config: 
             yield Slip(
                 key.path,
                 f"{effective.get(name, key.path)}: is a placeholder, which Wukong does not replace, so the secret is "
-                "easy to guess; set the actual secret, for example one from `wukong cluster secret`",
+                "easy to guess; set the actual secret, for example one from `wukong cluster secret`"
+                f"{_advise_rotation(key, keys)}",
             )
         if key.path in PROTECTIONS and _is_off(key, config):
             # The file's value would not apply even if it were spelled correctly.
@@ -67,6 +68,16 @@ def find_slips(settings: Sequence[Setting], environ: Mapping[str, str], config: 
             yield from _find_ignored_requests(key, effective.get(name), candidates, config)
             if key.path == "managerToken":
                 yield from (Slip(key.path, text) for text in _explain_empty_token(environ, config))
+
+
+def _advise_rotation(key: Key, keys: Mapping[str, Key]) -> str:
+    """Return the sentence to append for a secret whose change would lock out the nodes or programs that use it."""
+    if key.path.startswith("wukong.files.s3."):
+        return ""  # the bucket has never accepted the placeholder
+    section, dot, name = key.path.rpartition(".")
+    old_key = keys.get(f"{section}{dot}old{name}".lower())
+    step = f"keep it in {old_key.path} while you rotate the secret" if old_key else "rotate the secret"
+    return f". If the placeholder is already in use, {step}: docs/security.md#change-a-secret-or-a-token"
 
 
 def _has_placeholder(key: Key, config: Config) -> bool:
