@@ -23,6 +23,7 @@ def test_short_secrets_and_pem_keys_as_secrets_are_errors() -> None:
 @pytest.mark.parametrize(
     ("content", "message"),
     [
+        (P256.public_key().public_bytes(Encoding.PEM, SPKI).decode().encode("utf-16"), "is encoded in UTF-16"),
         (b"no key", "has no public key in PEM format"),
         (b"-----BEGIN PUBLIC KEY-----\nbm8=\n-----END PUBLIC KEY-----\n", "has no public key in PEM format"),
         (P256.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()), "contains a private key"),

@@ -4,6 +4,7 @@ The type of a key decides for which algorithms it is valid. If the token alone c
 the public key as an HMAC secret.
 """
 
+import json
 from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, Union
@@ -63,6 +64,8 @@ def _read_public_key(name: str) -> TokenKey:
 
     with Path(name).open("rb") as file:
         content = file.read(_FILE_LIMIT_BYTES)
+    if json.detect_encoding(content).startswith("utf-16"):
+        raise ValueError("is encoded in UTF-16; save it as ASCII")
     if b"PRIVATE KEY-----" in content:
         raise ValueError(
             "contains a private key, which only your backend should have; extract the public key with `openssl pkey "

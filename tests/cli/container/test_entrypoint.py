@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 import pytest
 
+from wukong.cli.cluster import probe
 from wukong.cli.container import entrypoint, running_server
 from wukong.cli.container.entrypoint import (
     StartPlan,
@@ -217,6 +218,20 @@ def test_variable_may_name_a_file(tmp_path: Path) -> None:
     assert reread_file_variables(settled) == {"WK_MANAGERTOKEN": "open barley"}
     with pytest.raises(StartRefused, match=r"WK_JWT_SECRET_FILE: user \d+ cannot read the file /absent"):
         read_file_variables({"WK_JWT_SECRET_FILE": "/absent"})
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16", "utf-16-le", "utf-16-be"])
+def test_the_server_and_its_health_check_read_a_secret_file_from_windows(tmp_path: Path, encoding: str) -> None:
+    (tmp_path / "secret").write_bytes("open sesame\r\n".encode(encoding))
+    environ = {"WK_MANAGERTOKEN_FILE": str(tmp_path / "secret")}
+    assert read_file_variables(environ)["WK_MANAGERTOKEN"] == probe.from_environment(environ)[2] == "open sesame"
+
+
+@pytest.mark.parametrize("content", ["芝麻开门".encode("gbk"), b"open\0sesame"])
+def test_the_error_about_a_secret_file_that_is_not_text_names_the_encoding(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "secret").write_bytes(content)
+    with pytest.raises(StartRefused, match=r"WK_JWT_SECRET_FILE: .* save it as UTF-8"):
+        read_file_variables({"WK_JWT_SECRET_FILE": str(tmp_path / "secret")})
 
 
 def test_front_needs_no_writable_data_directory(root: Path) -> None:

@@ -5,6 +5,7 @@ the configuration file. So they are read from the server process. Health checks 
 must not import others.
 """
 
+import json
 import os
 from typing import Final
 
@@ -31,6 +32,20 @@ def server_environment(processes: str = "/proc") -> dict[str, str]:
         if SERVER_VARIABLE in found:
             return {name: found[name] for name in SHARED_VARIABLES if name in found}
     return {}
+
+
+def read_secret_file(path: str) -> str:
+    """Read the file of a WK_..._FILE variable, without its last line endings. Raises OSError, UnicodeError.
+
+    It may be in UTF-16, as PowerShell writes it. A byte-order mark in UTF-8 stays, because other nodes may have it in
+    the same secret. The server warns about that mark."""
+    with open(path, "rb") as file:
+        content = file.read()
+    # JSON's detection works for every text that starts with ASCII characters.
+    text = content.decode(json.detect_encoding(content).removesuffix("-sig"))
+    if "\0" in text:
+        raise UnicodeError("a variable cannot contain a null character")
+    return text.replace("\r\n", "\n").replace("\r", "\n").rstrip("\n")
 
 
 def _mount_namespace(process: str) -> str:
