@@ -11,7 +11,7 @@ from wukong.cli.doctor.check_result import ERROR
 from wukong.cli.doctor.settings import read_config
 from wukong.config import load_config
 from wukong.constants import ALL_GRANTS
-from wukong.store.datadir import DataDir
+from wukong.store.datadir import SECOND_CLUSTER_FILE, DataDir
 
 SAMPLE = Path(__file__).parents[2] / "config" / "wk.yaml"
 NGINX = Path(__file__).parents[2] / "deploy" / "nginx.conf"
@@ -59,6 +59,47 @@ def test_commands_in_the_home_of_a_public_site_name_its_file_instead_of_preparin
         assert result.exit_code != 0 and file in result.stderr
     assert not Path("other.yaml").exists()
     assert any(file in each.text for each in read_config(None, {})[1])
+
+
+@pytest.mark.parametrize(
+    ("file", "fault"),
+    [
+        (SECOND_CLUSTER_FILE, "the content of the file"),
+        ("store/000001.sst", "CURRENT"),
+        ("operator.token/file", "must be a file"),
+    ],
+)
+def test_the_check_fails_on_a_data_directory_that_a_node_refuses(wukong, file, fault):
+    DataDir(Path("data"), node_id=1001, slot_count=16).close()
+    Path("data", file).parent.mkdir(exist_ok=True)
+    Path("data", file).write_text("the content of the file")
+    Path("wk.yaml").write_text("dataDir: data\n")
+    check = wukong("config", "check", "wk.yaml")
+    assert check.exit_code == 2 and "wk.yaml:1: dataDir: " in check.stderr and fault in check.stderr
+
+
+def test_the_check_ignores_the_data_directory_of_a_front(wukong):
+    cluster = f"{{role: proxy, nodeId: 901, seed: '1@127.0.0.1:1', secret: {'0a' * 16}}}"
+    Path("wk.yaml").write_text(f"dataDir: wk.yaml/data\ncluster: {cluster}\n")
+    check = wukong("config", "check", "wk.yaml")
+    assert check.exit_code == 0, check.stderr
+
+
+def test_the_check_and_the_server_name_the_data_of_a_moved_checkout(wukong, tmp_path, monkeypatch, caplog):
+    monkeypatch.setattr("wukong.app.run.run", lambda *arguments: 0)
+    monkeypatch.setattr("wukong.app.logs.configure_logging", lambda **options: None)
+    old, new = tmp_path / "old", tmp_path / "new"
+    DataDir(old / "wukongdata" / "data", node_id=1001, slot_count=16).close()
+    (old / "wk.yaml").write_text(f"rootDir: {old}/wukongdata\n")
+    assert "starts empty" not in wukong("config", "check", f"{old}/wk.yaml").output
+    old.rename(new)
+    advice = f"set rootDir to {new}/wukongdata in"
+    check = wukong("config", "check", f"{new}/wk.yaml")
+    assert check.exit_code == 0 and advice in check.stdout
+    assert wukong("serve", "--config", f"{new}/wk.yaml", "--data", "chosen").exit_code == 0
+    assert advice not in caplog.text
+    assert wukong("serve", "--config", f"{new}/wk.yaml").exit_code == 0
+    assert advice in caplog.text
 
 
 def test_problems_of_this_machine_are_found(wukong: RunWukong, tmp_path: Path) -> None:
