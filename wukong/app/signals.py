@@ -11,13 +11,16 @@ from typing import Final
 
 STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT)
 _TERMINAL_CLOSE_S: Final = 0.1
+_TERMINAL_POLL_S: Final = 0.25
+# How long a shell may need to pass the SIGHUP of its closed terminal on to its jobs.
+_HANGUP_DELAY_S: Final = 1.5
 
 
 class Signals:
     """Receives SIGTERM, SIGINT and SIGHUP for `listen`, and exits the process limit_s after the first stop signal.
 
-    The exit is safe: acknowledged data is in the log. SIGHUP from a terminal that was closed counts as SIGTERM. Create
-    it in the main thread before other threads, which would receive the signals too."""
+    The exit is safe: acknowledged data is in the log. SIGHUP from a terminal that has just closed counts as SIGTERM,
+    except under nohup. Create it in the main thread before other threads, which would receive the signals too."""
 
     def __init__(self, limit_s: float) -> None:
         self._limit_s = limit_s
@@ -26,8 +29,13 @@ class Signals:
         self._on_signal: Callable[[signal.Signals], None] = lambda number: None
         self._early: list[signal.Signals] = []
         self._lock = threading.Lock()
-        self._in_terminal = _has_terminal()
+        self._ends_with_terminal = _has_terminal() and not is_under_nohup()
         signal.pthread_sigmask(signal.SIG_BLOCK, (*STOP_SIGNALS, signal.SIGHUP))
+        if is_under_nohup():
+            # macOS discards an ignored signal even while it is blocked, so `sigwait` would miss every reload.
+            signal.signal(signal.SIGHUP, lambda number, frame: None)
+        if self._ends_with_terminal:
+            threading.Thread(target=self._watch_terminal, name="terminal", daemon=True).start()
         # A daemon thread, because it never ends.
         threading.Thread(target=self._run, name="signals", daemon=True).start()
 
@@ -45,7 +53,7 @@ class Signals:
     def _run(self) -> None:
         while True:
             number = signal.Signals(signal.sigwait((*STOP_SIGNALS, signal.SIGHUP)))
-            if number == signal.SIGHUP and self._in_terminal:
+            if number == signal.SIGHUP and self._ends_with_terminal:
                 time.sleep(_TERMINAL_CLOSE_S)
                 if not _has_terminal():
                     number = signal.SIGTERM
@@ -59,11 +67,24 @@ class Signals:
                 with contextlib.suppress(RuntimeError):  # the loop is closed
                     self._loop.call_soon_threadsafe(self._on_signal, number)
 
+    def _watch_terminal(self) -> None:
+        """Notice that the server has outlived its terminal, as after `disown`. SIGHUP then comes from an operator."""
+        while _has_terminal():
+            time.sleep(_TERMINAL_POLL_S)
+        time.sleep(_HANGUP_DELAY_S)
+        self._ends_with_terminal = False
+
     def _exit_at_limit(self) -> None:
         while (left_s := self._ends_at - time.monotonic()) > 0:
             time.sleep(left_s)
-        os.write(2, b"wukong: the shutdown hangs; the node will recover from its Raft log at the next start\n")
+        with contextlib.suppress(OSError):  # the terminal is closed
+            os.write(2, b"wukong: the shutdown hangs; the node will recover from its Raft log at the next start\n")
         os._exit(0)
+
+
+def is_under_nohup() -> bool:
+    """Whether this process was started with SIGHUP ignored. Call it before a handler is installed."""
+    return signal.getsignal(signal.SIGHUP) == signal.SIG_IGN
 
 
 def _has_terminal() -> bool:

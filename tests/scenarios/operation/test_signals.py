@@ -1,6 +1,7 @@
 """Signal handling of a running server: configuration reload and shutdown."""
 
-import asyncio
+import contextlib
+import json
 import os
 import signal
 import subprocess
@@ -14,6 +15,7 @@ from typing import Any
 import pytest
 import yaml
 
+from tests.cli.cluster.dev_process import free_base_port, is_alive
 from tests.support.server import ServerProcess
 from tests.support.skips import require_programs
 
@@ -129,20 +131,98 @@ def test_the_first_process_of_a_container_handles_a_stop_during_startup(tmp_path
         container.wait()
 
 
-async def test_a_closed_terminal_ends_its_server(tmp_path: Path) -> None:
-    """Close the terminal as closing its window does. A server without a terminal keeps running."""
+@contextlib.contextmanager
+def in_terminal(
+    command: list[str], hangup: signal.Handlers
+) -> Iterator[tuple[subprocess.Popen[str], Callable[[], None]]]:
+    """Run a command in a new terminal. Yields its process, and a function that closes the terminal's window.
+
+    hangup: SIG_IGN acts as nohup. The command never inherits it, because the tests may run under nohup themselves."""
     parent, child = os.openpty()
-    began = asyncio.get_running_loop().time()
-    code = "import os, sys, asyncio; from wukong.app.signals import Signals\nasync def main():\n got = asyncio.Event()\n Signals(9).listen(lambda number: (print(number.name, flush=True), got.set()))\n print('ready', flush=True)\n await got.wait()\nasyncio.run(main())"  # noqa: E501
-    process = await asyncio.create_subprocess_exec(
-        *("setsid", "--ctty", "--wait", sys.executable, "-c", code),
-        stdin=child,
-        stdout=asyncio.subprocess.PIPE,
+    launcher = (
+        f"import os, signal, sys; os.setsid(); os.close(os.open(os.ttyname(0), os.O_RDWR)); "
+        f"signal.signal(signal.SIGHUP, signal.{hangup.name}); os.execv(sys.argv[1], sys.argv[1:])"
     )
-    os.close(child)
+    with (
+        open(parent, "rb") as window,
+        subprocess.Popen(
+            [sys.executable, "-c", launcher, *command], stdin=child, stdout=subprocess.PIPE, stderr=child, text=True
+        ) as process,
+    ):
+        os.close(child)
+        try:
+            yield process, window.close
+        finally:
+            process.kill()
+
+
+# Prints the signals that a server would act on, and whether it would still end with its terminal. Its stop hangs.
+PRINT_SIGNALS = """
+import asyncio, os, signal, sys
+from wukong.app.signals import Signals
+
+async def main():
+    signals = Signals(0.5)
+    signals.listen(lambda number: print(number.name, flush=True))
+    print("ready", flush=True)
+    while signals._ends_with_terminal:
+        await asyncio.sleep(0.01)
+    print("detached", flush=True)
+    await asyncio.Event().wait()
+
+if "disown" in sys.argv and os.fork():
+    signal.signal(signal.SIGHUP, signal.SIG_IGN)  # as a shell that does not pass it on
+    os.wait()
+    sys.exit()
+asyncio.run(main())
+"""
+
+
+def read_line(process: subprocess.Popen[str]) -> str:
     assert process.stdout is not None
-    assert await process.stdout.readline() == b"ready\n"
-    os.close(parent)
-    assert await process.stdout.readline() == b"SIGTERM\n"
-    await process.wait()
-    assert asyncio.get_running_loop().time() - began < 60
+    return process.stdout.readline().strip()
+
+
+def test_a_closed_terminal_ends_its_server_even_if_the_stop_hangs() -> None:
+    with in_terminal([sys.executable, "-c", PRINT_SIGNALS], signal.SIG_DFL) as (server, close):
+        assert read_line(server) == "ready"
+        server.send_signal(signal.SIGHUP)
+        assert read_line(server) == "SIGHUP"
+        close()
+        assert read_line(server) == "SIGTERM"
+        assert server.wait(30) == 0
+
+
+def test_under_nohup_a_closed_terminal_only_causes_a_reload() -> None:
+    with in_terminal([sys.executable, "-c", PRINT_SIGNALS], signal.SIG_IGN) as (server, close):
+        assert [read_line(server), read_line(server)] == ["ready", "detached"]
+        close()
+        assert read_line(server) == "SIGHUP"
+
+
+def test_a_server_that_has_outlived_its_terminal_reloads_on_sighup() -> None:
+    command = [sys.executable, "-c", PRINT_SIGNALS, "disown"]
+    with in_terminal(command, signal.SIG_DFL) as (shell, close):
+        try:
+            assert read_line(shell) == "ready"
+            close()
+            assert read_line(shell) == "detached"
+            os.kill(children(shell.pid)[0], signal.SIGHUP)
+            assert read_line(shell) == "SIGHUP"
+        finally:
+            os.killpg(shell.pid, signal.SIGKILL)
+
+
+@pytest.mark.slow
+def test_under_nohup_a_development_cluster_outlives_the_terminal_to_which_it_writes(tmp_path: Path) -> None:
+    options = ["--nodes", "1", "--restart", "--json", "--dir", str(tmp_path), "--base-port", str(free_base_port(1))]
+    command = [sys.executable, "-m", "wukong", "cluster", "dev", *options]
+    with in_terminal(command, signal.SIG_IGN) as (cluster, close):
+        node = json.loads(read_line(cluster))["nodes"][0]["pid"]
+        close()
+        # The command reports this on the closed terminal, and then starts the node again.
+        os.kill(node, signal.SIGKILL)
+        until(lambda: cluster.poll() is not None or (not is_alive(node) and children(cluster.pid) not in ([], [node])))
+        assert cluster.poll() is None
+        cluster.terminate()
+        assert cluster.wait(30) == 0

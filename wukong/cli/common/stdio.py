@@ -1,10 +1,15 @@
 """Handles standard streams that are closed, full, or of an encoding other than UTF-8."""
 
+import errno
 import io
 import os
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
 
 
 def prepare_streams() -> None:
@@ -15,6 +20,26 @@ def prepare_streams() -> None:
             setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 -- stays open until the process ends
     if isinstance(sys.stdout, io.TextIOWrapper) and sys.stdout.errors == "strict":
         sys.stdout.reconfigure(errors="backslashreplace")
+
+
+class _TerminalOutput(io.FileIO):
+    """A standard stream that discards its output once its terminal is closed."""
+
+    def write(self, data: "ReadableBuffer") -> int:
+        try:
+            return super().write(data)
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            return memoryview(data).nbytes
+
+
+def tolerate_closed_terminal() -> None:
+    """Keep a server's output from raising errors after its terminal has closed, which would disturb its work."""
+    for name, original in (("stdout", sys.__stdout__), ("stderr", sys.__stderr__)):
+        if original is not None and getattr(sys, name) is original:
+            buffer = io.BufferedWriter(_TerminalOutput(original.fileno(), "w", closefd=False))
+            setattr(sys, name, io.TextIOWrapper(buffer, original.encoding, original.errors, line_buffering=True))
 
 
 def is_interactive_terminal() -> bool:
