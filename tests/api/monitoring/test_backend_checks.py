@@ -1,10 +1,16 @@
 """Reachability checks of back ends."""
 
 import asyncio
+import gc
+import socket
 from pathlib import Path
+
+import pytest
+import uvloop
 
 from tests.support.ports import free_ports
 from tests.support.waiting import until
+from wukong.api.monitoring import backend_checks
 from wukong.api.monitoring.backend_checks import (
     BackendAddress,
     BackendChecks,
@@ -63,3 +69,23 @@ def test_every_configured_back_end_is_checked_without_its_secrets(tmp_path: Path
         BackendAddress("datasource", "datasource.addr", "ds.example", 80, False),
         BackendAddress("beforeSend", "wukong.beforeSend", "check.example", 80, False),
     ]
+
+
+def test_a_lookup_that_fails_after_the_timeout_logs_no_error(tmp_path, monkeypatch):
+    # This name is too long for a DNS query, so its lookup fails without the network.
+    host = "a." * 200 + "test"
+    hook = config(tmp_path, WK_WEBHOOK_HTTPADDR=f"http://{host}/")
+    monkeypatch.setattr(backend_checks, "TIMEOUT_S", 0)
+    logged = []
+
+    async def check():
+        loop = asyncio.get_running_loop()
+        loop.set_exception_handler(lambda _, context: logged.append(context["message"]))
+        for _ in range(10):
+            assert await find_unreachable(hook)
+            with pytest.raises(socket.gaierror):
+                await loop.getaddrinfo(host, 80)
+        gc.collect()
+
+    uvloop.run(check())
+    assert logged == []

@@ -1,10 +1,12 @@
 """Reachability checks of the configured back ends: opens a connection and closes it, without sending a request."""
 
 import asyncio
+import socket
 import ssl
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
+import aiohappyeyeballs
 import msgspec
 
 from wukong.config import Config
@@ -80,8 +82,12 @@ async def find_unreachable(config: Config) -> list[UnreachableBackend]:
 async def _check(address: BackendAddress) -> UnreachableBackend | None:
     try:
         async with asyncio.timeout(TIMEOUT_S):
+            # uvloop abandons a lookup of its own at a timeout, and then logs its failure as never retrieved.
+            found = await asyncio.get_running_loop().getaddrinfo(address.host, address.port, type=socket.SOCK_STREAM)
             _, writer = await asyncio.open_connection(
-                address.host, address.port, ssl=client_context() if address.tls else None
+                sock=await aiohappyeyeballs.start_connection(found),
+                ssl=client_context() if address.tls else None,
+                server_hostname=address.host if address.tls else None,
             )
             writer.close()
     except (OSError, TimeoutError, ValueError) as error:
