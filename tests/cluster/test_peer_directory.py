@@ -240,6 +240,32 @@ def test_a_moved_node_is_connected_at_its_new_address(directory: Directory) -> N
     assert directory.links.peers[4] == ("newer", 4)
 
 
+@pytest.mark.parametrize("disk", [14, 0], ids=["member", "removal cancelled"])
+def test_a_wrong_address_in_the_table_cuts_no_working_link(directory: Directory, disk: int) -> None:
+    directory.update_addresses({4: "right:4"}, {4: 14})
+    directory.connect(4, member(14, addr="right:4"))
+    directory.update_addresses({4: "wrong:4"}, {4: disk})
+    assert (directory.links.peers[4], directory.links.closed) == (("right", 4), [])
+
+
+def test_a_node_without_a_link_must_report_its_address_again_if_the_table_differs(directory: Directory) -> None:
+    running = member(14, addr="right:4")
+    directory.receive(4, running)
+    directory.update_addresses({4: "wrong:4"}, {4: 14})
+    assert (directory.links.peers[4], directory.links.closed) == (("wrong", 4), [4])
+    directory.receive(4, running)
+    assert directory.links.peers[4] == ("right", 4)
+
+
+def test_a_second_process_at_the_address_in_the_table_does_not_hide_a_running_member(directory: Directory) -> None:
+    directory.connect(4, member(14, addr="right:4"))
+    directory.update_addresses({4: "wrong:4"}, {4: 14})
+    directory.disconnected(4)
+    for _ in range(2):
+        directory.receive(4, NodeInfo(99, 16, join=True, addr="wrong:4"))
+    assert (directory.links.peers[4], directory.links.closed) == (("wrong", 4), [4]), "the member reconnects once"
+
+
 def test_a_new_disk_gets_the_links_of_its_id_only_when_the_table_lists_it(directory: Directory) -> None:
     new = NodeInfo(99, 16, join=True, addr="new:4")
     directory.update_addresses({4: "old:4"}, {4: 14})

@@ -9,9 +9,9 @@ data may have the links although its disk is unknown here. A second process with
 which follows the end of the old process, or a copy of the data directory. Both copies are then ignored, because two
 voters with one identity could break the consensus.
 
-The newest address of a node counts, whether from its own info or from the node table. If this node's configuration
-names another one, both are tried in turn, because the configured address may be a private route or an outdated one. See
-docs/design/links.md.
+The newest address of a node counts, whether from its own info or from the node table, but the table never overrules a
+running node. If this node's configuration names another address, both are tried in turn, because the configured address
+may be a private route or an outdated one. See docs/design/links.md.
 """
 
 import logging
@@ -149,7 +149,7 @@ class PeerDirectory:
             # A row that an operator added has disk 0 until its node connects. If only another field of the row has
             # changed, the address in the node's own info is newer.
             if addr != old_addr or (disk == 0 and old_disk > 0):
-                self._set_address(node, addr)
+                self._use_table_address(node)
         self._disconnect_outsiders()
         self._update_links()
         if self._known_nodes() != old_nodes:
@@ -294,7 +294,7 @@ class PeerDirectory:
         self.outsiders.record(info, is_answer=is_answer, finding=mismatch, member_heard_at=heard_at)
         # It is admitted only if it answers at the table's address, from which another process may have led away.
         if not mismatch and node not in self._linked and info.addr == self._table_rows.get(node, ("", 0))[0]:
-            self._set_address(node, info.addr)
+            self._use_table_address(node)
             self._update_links()
         self.on_change()
 
@@ -384,6 +384,19 @@ class PeerDirectory:
         if node in addresses or ((info.join or is_member) and len(addresses) < MAX_NODES):
             self._set_address(node, info.addr)
             self._update_links()
+
+    def _use_table_address(self, node: int) -> None:
+        """Dial a node at the address in its row, unless the node is connected and reports another address.
+
+        The row may be outdated or an operator's mistake, and the majority that corrects it may need this node."""
+        addr, info = self._table_rows[node][0], self.node_infos.get(node)
+        is_disputed = info is not None and info.addr not in ("", addr) and self._table_disk(node) in (0, info.disk)
+        if is_disputed and self._current_addresses.get(node) != addr and self._links is not None:
+            if node in self.connected_nodes:
+                return
+            # If the node still runs, it connects again, and its info brings its own address back.
+            self._links.disconnect(node)
+        self._set_address(node, addr)
 
     def _set_address(self, node: int, addr: str) -> None:
         if node != self.node_id:
