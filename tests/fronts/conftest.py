@@ -69,8 +69,8 @@ class Node:
 
 
 class RunningFront:
-    def __init__(self, number: int, seeds: tuple[NodeAddress, ...], secret: str) -> None:
-        cluster = ClusterConfig(node_id=number, seeds=seeds, secret=secret, role="proxy")
+    def __init__(self, number: int, seeds: tuple[NodeAddress, ...], secret: str, old: tuple[str, ...]) -> None:
+        cluster = ClusterConfig(node_id=number, seeds=seeds, secret=secret, old_secret=old, role="proxy")
         self.front = Front(Config(cluster=cluster), SystemClock())
         self.ports: dict[str, int] = {}
 
@@ -108,8 +108,10 @@ class Environment:
         await node.start(port)
         return node
 
-    async def front(self, *seeds: NodeAddress, number: int = 900, secret: str = SECRET) -> RunningFront:
-        front = RunningFront(number, seeds, secret)
+    async def front(
+        self, *seeds: NodeAddress, number: int = 900, secret: str = SECRET, old_secrets: tuple[str, ...] = ()
+    ) -> RunningFront:
+        front = RunningFront(number, seeds, secret, old_secrets)
         self.fronts.append(front)
         await front.start()
         return front

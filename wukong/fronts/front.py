@@ -64,11 +64,8 @@ class Front:
         self.apply_config(config)
 
     def apply_config(self, config: Config) -> None:
-        """Take cluster.secret from the configuration, at the start and on a reload, for later links to nodes.
-
-        It may be the cluster's own secret, or the one derived for fronts."""
-        secret = config.cluster.secret.encode()
-        self._link_context.secrets[:] = [secret, handshake.front_secret(secret)]
+        """Take cluster.secret and cluster.oldSecret, at the start and on a reload, for later links to nodes."""
+        self._link_context.secrets[:] = map(str.encode, handshake.secrets_of_front(config.cluster.secrets))
 
     async def stop(self, timeout_s: float) -> None:
         self._listeners.stop()

@@ -4,7 +4,7 @@ from typing import Final
 
 from wukong.cli.doctor import cluster, peers, ports
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult
-from wukong.cluster.links.handshake import FRONT, front_secret
+from wukong.cluster.links.handshake import FRONT, secrets_of_front
 from wukong.cluster.probe import query_peer
 from wukong.config import Config
 
@@ -29,9 +29,8 @@ async def check_front(config: Config, token: str) -> list[CheckResult]:
     if not report.connect_error:
         return [CheckResult(CHECK, OK, "the front serves clients")]
     results = [CheckResult(CHECK, NOTE, "no front is running with this configuration"), *ports.check_ports(config, 0)]
-    secret = config.cluster.secret
+    secrets = secrets_of_front(config.cluster.secrets)
     for seed in config.cluster.seeds:
-        secrets = [secret, front_secret(secret.encode()).decode()]
         peer_report = await query_peer(config.cluster.node_id, seed.node_id, seed.host, seed.port, secrets, FRONT)
         results.append(peers.evaluate_peer(f"node {seed.node_id} at {seed.address}", peer_report, cluster=0, slots=0))
     return results

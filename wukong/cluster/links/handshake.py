@@ -97,6 +97,12 @@ def front_secret(secret: bytes) -> bytes:
     return hmac.digest(secret, b"front", "sha256").hex().encode()
 
 
+def secrets_of_front(configured: Sequence[str]) -> list[str]:
+    """List the secrets that a front tries, from its present and old ones. Each may be the cluster's or a derived one."""
+    present, *old = configured or [""]
+    return [present, *(front_secret(secret.encode()).decode() for secret in (present, *old)), *old]
+
+
 def refusal(reason: RefusalReason) -> bytes:
     return _Refused.pack(_MAGIC, _REFUSED, MAJOR, reason)
 
