@@ -106,6 +106,15 @@ def test_clients_are_accepted_again_only_after_a_while(env: Environment) -> None
     assert env.feed(2.6, LOST).state == DEGRADED, "and the time starts again"
 
 
+def test_fronts_look_for_another_node_only_while_a_problem_lasts(env: Environment) -> None:
+    env.feed(2.6, LEADERLESS)
+    assert not env.health.has_lasting_problem, "an election"
+    env.feed(1, LOST, other=False, majority_stopped=True)
+    assert env.health.has_lasting_problem
+    assert env.feed(0.2, HEALTHY).state == SHED
+    assert not env.health.has_lasting_problem
+
+
 def test_short_problems_do_not_add_up(env: Environment) -> None:
     for _ in range(20):
         assert env.feed(2, LOST).state == DEGRADED

@@ -1,7 +1,8 @@
 """Front: a gateway process on a machine of its own, which serves clients for one node at a time.
 
 When the link to the node ends, the front disconnects all clients, because messages for them may be lost: they
-reconnect and fetch what they missed. Its listeners are open only while a node is connected.
+reconnect and fetch what they missed. Its listeners are open only while a node is connected. So the front keeps a node
+that cannot serve clients until another one has accepted it, because some SDKs give up without a listener.
 """
 
 import asyncio
@@ -10,7 +11,6 @@ import random
 import socket
 from collections import Counter
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -28,7 +28,7 @@ from wukong.fronts.node_link import NodeLink
 from wukong.gateway.listener import Listener, Listeners
 from wukong.util.backoff import backoff_s
 from wukong.util.clock import Clock
-from wukong.util.tasks import cancel_and_wait
+from wukong.util.tasks import TaskSet, cancel_and_wait
 
 log = logging.getLogger("wukong")
 
@@ -60,7 +60,10 @@ class Front:
         self._link_context = LinkContext(config.cluster.node_id, [], options, self.link_counters, link_log)
         self._listeners = Listeners()
         self._lookups: dict[NodeAddress, asyncio.Task[list[str]]] = {}  # whose results have not been used yet
-        self._attempts: Counter[NodeAddress] = Counter()  # since a node last accepted the front
+        self._preferred_index = config.cluster.node_id % len(config.cluster.seeds)
+        self._first_index = self._preferred_index  # the seed with which the next search begins
+        self._closing_links = TaskSet()
+        self._is_stopping = False
         self.apply_config(config)
 
     def apply_config(self, config: Config) -> None:
@@ -68,6 +71,7 @@ class Front:
         self._link_context.secrets[:] = map(str.encode, handshake.secrets_of_front(config.cluster.secrets))
 
     async def stop(self, timeout_s: float) -> None:
+        self._is_stopping = True
         self._listeners.stop()
         if self.node_link is not None:
             await self.node_link.stop(timeout_s)
@@ -108,33 +112,91 @@ class Front:
     # Nodes
 
     async def run(self) -> None:
-        """Connect to a seed node and serve clients for it, moving to the next when the link ends, until cancelled.
+        """Connect to a seed node and serve clients for it, moving to another one when necessary, until cancelled."""
+        try:
+            node_link = await self._find_node()
+            while True:
+                self.node_link = node_link
+                successor = await self._serve_node(node_link)
+                self._closing_links.start(self._close_link(node_link))
+                if successor is None:
+                    self._listeners.close()
+                    self.node_link = None
+                    self.problem = f"the link to node {node_link.link.node} has ended"
+                log.warning("%s; its clients are disconnected and will reconnect", self.problem)
+                node_link = successor or await self._find_node()
+        finally:
+            self._listeners.close()
+            if self.node_link is not None:
+                self.node_link.link.abort()
+            await cancel_and_wait([*self._closing_links, *self._lookups.values()])
+
+    async def _serve_node(self, node_link: NodeLink) -> NodeLink | None:
+        """Serve clients for a node until the link ends, or return the link to a better node that accepts the front."""
+        search: asyncio.Task[NodeLink] | None = None
+        try:
+            while not node_link.link.lost.is_set():
+                self._follow_node(node_link)
+                if search is None and node_link.status.should_move:
+                    search = asyncio.create_task(self._find_node())
+                    search.add_done_callback(lambda _: node_link.changed.set())
+                await node_link.tick(self._options.tick_ms / 1000)
+                if search is not None and search.done():
+                    return search.result()
+                if search is not None and not node_link.status.should_move:
+                    await cancel_and_wait([search])
+                    search = None
+            return None
+        finally:
+            await cancel_and_wait([search])
+
+    def _follow_node(self, node_link: NodeLink) -> None:
+        """Keep the client ports open while the front has a node, and take over that node's problem."""
+        if not node_link.is_serving or self._is_stopping:
+            self._listeners.close()
+            return
+        # Retries ports that were taken.
+        self._listeners.open()
+        node, reason = node_link.link.node, node_link.status.problem
+        problem = f"node {node} does not serve clients: {reason}" if reason else ""
+        if problem == self.problem:
+            return
+        self.problem = problem
+        if problem:
+            self._link_context.log.write(logging.WARNING, ("problem", node), problem)
+        else:
+            log.info("clients are served for node %d", node)
+
+    async def _close_link(self, node_link: NodeLink) -> None:
+        try:
+            await node_link.stop(_CLOSE_TIMEOUT_S)
+        finally:
+            node_link.link.abort()
+
+    async def _find_node(self) -> NodeLink:
+        """Try the seeds in turn, except the front's present node, until one accepts the front.
 
         Each front has a preferred node, and returns to it after serving another one. Otherwise a rolling restart would
         gather all fronts at the same node."""
-        try:
-            await self._serve_seeds_in_turn()
-        finally:
-            await self._discard_lookups()
-
-    async def _serve_seeds_in_turn(self) -> None:
         seeds, options, rng = self._config.cluster.seeds, self._options, random.Random()
-        preferred = self._config.cluster.node_id % len(seeds)
-        index, failures = preferred, 0
+        present = self.node_link.link.node if self.node_link is not None else None
+        order = [*range(self._first_index, len(seeds)), *range(self._first_index)]
+        attempts: Counter[NodeAddress] = Counter()
+        # The nodes may have moved since the last search.
+        old_lookups, self._lookups = self._lookups, {}
+        await cancel_and_wait(old_lookups.values())
+        rounds = 0
         while True:
-            if not await self._wait_for_lookup(seeds[index]) or not await self._serve_node(seeds[index]):
-                failures += 1
-            else:
-                # The other nodes may have moved while this one was served.
-                await self._discard_lookups()
-                self._attempts.clear()
-                failures, index = 0, index if index == preferred else preferred - 1
-            index = (index + 1) % len(seeds)
-            rounds, position = divmod(failures, len(seeds))
-            if not position:
-                await asyncio.sleep(
-                    backoff_s(rounds + 1, options.backoff_min_ms / 1000, options.backoff_max_ms / 1000, rng)
-                )
+            rounds += 1
+            await asyncio.sleep(backoff_s(rounds, options.backoff_min_ms / 1000, options.backoff_max_ms / 1000, rng))
+            for index in order:
+                seed = seeds[index]
+                if seed.node_id == present or not await self._wait_for_lookup(seed):
+                    continue
+                if node_link := await self._connect(seed, attempts[seed]):
+                    self._first_index = index + 1 if index == self._preferred_index else self._preferred_index
+                    return node_link
+                attempts[seed] += 1
 
     async def _wait_for_lookup(self, seed: NodeAddress) -> bool:
         """Look up a seed's host name, and return whether that has ended. A slow lookup is kept for the next turn."""
@@ -143,58 +205,36 @@ class Front:
             await asyncio.wait([self._lookups[seed]], timeout=_LOOKUP_WAIT_S)
         return self._lookups[seed].done()
 
-    async def _discard_lookups(self) -> None:
-        await cancel_and_wait(list(self._lookups.values()))
-        self._lookups.clear()
-
-    async def _serve_node(self, seed: NodeAddress) -> bool:
-        """Connect to one node and serve clients for it until the link ends. Returns whether it accepted the front."""
-        node_link = self.node_link = NodeLink(
+    async def _connect(self, seed: NodeAddress, attempt: int) -> NodeLink | None:
+        """Ask one node to accept the front. Returns the link if it does, and logs the reason otherwise."""
+        is_moving = self.node_link is not None
+        node_link = NodeLink(
             seed.node_id,
             self._link_context,
             self._config,
             self.addresses,
             self._clock,
+            is_moving=is_moving,
             has_reload_failed=self.has_reload_failed,
         )
         try:
-            addresses = self._lookups.pop(seed).result()
-            await connect(node_link.link, addresses, seed.port, self._link_context, self._attempts[seed])
-            await self._manage_listeners(node_link)
+            await connect(node_link.link, self._lookups.pop(seed).result(), seed.port, self._link_context, attempt)
+            while not node_link.has_status and not node_link.link.lost.is_set():
+                await node_link.tick(self._options.tick_ms / 1000)
         except (OSError, UnicodeError) as error:
             node_link.problem = f"it cannot be reached at {seed.address}: {str(error) or type(error).__name__}"
-        finally:
-            self._listeners.close()
-            node_link.link.abort()
-        if node_link.runner is None:
-            self._attempts[seed] += 1
-            self.problem = f"node {seed.node_id}: {node_link.link.error or node_link.problem}"
-            self._link_context.log.write(
-                logging.WARNING,
-                ("home", seed.node_id),
-                f"this front cannot serve clients until it connects to a node; {self.problem}",
-            )
-            return False
-        self.problem = f"the link to node {seed.node_id} has ended"
-        log.warning("%s; its clients are disconnected and will reconnect", self.problem)
-        await node_link.stop(_CLOSE_TIMEOUT_S)
-        return True
-
-    async def _manage_listeners(self, node_link: NodeLink) -> None:
-        """Until the link to a node ends, run its timers, and keep client ports open while the node takes clients."""
-        while not node_link.link.lost.is_set():
-            node_link.changed.clear()
-            if node_link.runner is not None:
-                node_link.runner.core.check_congestion()
-            if node_link.is_serving:
-                if self.problem:
-                    self.problem = ""
-                    log.info("clients are served for node %d", node_link.link.node)
-                # Retries ports that were taken.
-                self._listeners.open()
-            elif not self._listeners.is_closed:
-                self._listeners.close()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self._options.tick_ms / 1000):
-                    await node_link.changed.wait()
-            node_link.link.tick()
+        except asyncio.CancelledError:
+            self._closing_links.start(self._close_link(node_link))
+            raise
+        if node_link.runner is not None:
+            return node_link
+        node_link.link.abort()
+        problem = f"node {seed.node_id}: {node_link.link.error or node_link.problem}"
+        if not is_moving:
+            self.problem = problem
+        self._link_context.log.write(
+            logging.WARNING,
+            ("home", seed.node_id),
+            f"this front cannot serve clients until it connects to a node; {problem}",
+        )
+        return None

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from itertools import count
 from typing import Final
 
@@ -75,7 +76,8 @@ class NodeLink:
     """A front's link to one node: does the handshake, then runs a gateway on the node's messages.
 
     runner: serves the clients; None until the node has accepted the front. is_draining: the node has released this
-    front. changed: set on every change of state. problem: why there is no runner."""
+    front. changed: set on every change of state. problem: why there is no runner. status: the node's last one.
+    is_moving: see `Hello`."""
 
     def __init__(
         self,
@@ -85,6 +87,7 @@ class NodeLink:
         addresses: Addresses,
         clock: Clock,
         *,
+        is_moving: bool,
         has_reload_failed: Callable[[], bool],
     ) -> None:
         self.link = Outgoing(shared, self, node)
@@ -93,6 +96,10 @@ class NodeLink:
         self.is_draining = False
         self.changed = asyncio.Event()
         self.problem = "the node closed the connection"
+        self.status = messages.CoreStatus()
+        self.has_status = False
+        """The node has sent its first status, which follows its `Welcome`."""
+        self._is_moving = is_moving
         self._config = config
         self._addresses = addresses
         self._clock = clock
@@ -102,6 +109,16 @@ class NodeLink:
     @property
     def is_serving(self) -> bool:
         return self.runner is not None and not self.is_draining and self.link.is_up
+
+    async def tick(self, interval_s: float) -> None:
+        """Wait for a change of state, at most for the interval, and run the timers of the link and the gateway."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(interval_s):
+                await self.changed.wait()
+        self.changed.clear()
+        self.link.tick()
+        if self.runner is not None:
+            self.runner.core.check_congestion()
 
     async def stop(self, timeout_s: float) -> None:
         """Disconnect the front's clients so that they reconnect, and close the link: at shutdown or when it ends."""
@@ -121,7 +138,8 @@ class NodeLink:
     def authenticated(self, connection: Connection) -> None:
         self.problem = _NO_ANSWER
         self._pipe = MessagePipe(connection, self._handle_answer)
-        self._pipe.send(Hello(__version__, message_schemas(FromFront), message_schemas(_UNDERSTOOD), self._addresses))
+        says, hears = message_schemas(FromFront), message_schemas(_UNDERSTOOD)
+        self._pipe.send(Hello(__version__, says, hears, self._addresses, can_move=True, is_moving=self._is_moving))
 
     def messages_received(self, connection: Connection, messages: list[Message]) -> None:
         assert self._pipe is not None
@@ -155,4 +173,9 @@ class NodeLink:
         if isinstance(message, messages.Stop):
             self.is_draining = True
             self.changed.set()
+        elif isinstance(message, messages.CoreStatus):
+            self.status = message
+            if not self.has_status:
+                self.has_status = True
+                self.changed.set()
         self._pass_to_gateway(message)

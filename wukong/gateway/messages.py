@@ -194,6 +194,10 @@ class CoreStatus(_Message, tag=7):
     congested: bool = False
     log_level: int = logging.INFO
     wants_unacknowledged: bool = False
+    problem: str = ""
+    """For fronts: why logins have to wait. Empty while they don't."""
+    should_move: bool = False
+    """For fronts: the problem lasts, so they should look for another node."""
 
 
 class CloseAll(_Message, tag=8):

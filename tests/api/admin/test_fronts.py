@@ -27,14 +27,12 @@ class FakeControl:
 def fake_front(number: int, connections: int) -> SimpleNamespace:
     addresses = FrontAddresses(f"front{number}:5100", f"ws://front{number}:5200", "", f"10.0.0.{number}:5100")
     heartbeat = SimpleNamespace(connections=connections, reload_failed=False)
-    return SimpleNamespace(
-        node_id=number, version="0.3.0", last_heartbeat=heartbeat, addresses=addresses, is_serving=True
-    )
+    return SimpleNamespace(node_id=number, version="0.3.0", last_heartbeat=heartbeat, addresses=addresses)
 
 
 def create_table(node: int, *fronts: SimpleNamespace, clock: FakeClock | None = None) -> tuple[FrontTable, FakeControl]:
     control = FakeControl()
-    seen: Any = SimpleNamespace(all=list(fronts))
+    seen: Any = SimpleNamespace(serving=list(fronts))
     return FrontTable(node, seen, control, list, clock or FakeClock()), control  # type: ignore[arg-type]
 
 

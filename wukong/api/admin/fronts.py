@@ -60,8 +60,7 @@ class FrontTable:
                 *front.addresses,
                 reload_failed=front.last_heartbeat.reload_failed,
             )
-            for front in self._fronts.all
-            if front.is_serving
+            for front in self._fronts.serving
         ]
 
     def _handle_fronts(self, node: int, body: Body) -> None:

@@ -36,6 +36,8 @@ class GatewayHandle(ABC):
     send_sendack: Callable[[int, Sendack], None]
     can_change_content = True
     """The gateway understands `ChangeContent`."""
+    can_move = False
+    """The gateway is a front that looks for another node when `CoreStatus` says so."""
 
     def __init__(self, number: int) -> None:
         self.number = number

@@ -207,9 +207,19 @@ class GatewayPool:
 
     # Fronts: gateways on other machines, which connect by themselves and have their own listeners ---------------------
 
-    def front_refusal(self) -> str:
-        """Why the node cannot accept another front (a remote gateway) now; empty if it can."""
-        if self._is_stopping or not self.is_open:
+    def set_problem(self, problem: str, *, should_move: bool) -> None:
+        """Tell the fronts why logins have to wait, or "", and whether they should look for another node."""
+        self._update_core_status(problem=problem, should_move=should_move)
+
+    def _leaves_by_itself(self, can_move: bool) -> bool:
+        """Whether a front may stay while the listeners are closed. Without a node, it would close its ports too."""
+        return can_move and self._core_status.should_move
+
+    def front_refusal(self, *, can_move: bool, is_moving: bool) -> str:
+        """Why the node cannot accept another front (a remote gateway) now; empty if it can. Arguments: from `Hello`."""
+        if is_moving and self._core_status.problem:
+            return self._core_status.problem
+        if self._is_stopping or not (self.is_open or self._leaves_by_itself(can_move)):
             return "this node is not accepting clients right now"
         is_full = len(self.fronts) >= SESSION_NUMBER_STEP - self._first_front
         return "this node already has the maximum number of fronts" if is_full else ""
@@ -282,20 +292,21 @@ class GatewayPool:
         """Stop accepting clients and release the fronts, when the node is unhealthy, removed or about to stop.
 
         Clients then connect to other nodes. Sessions on the node's own gateways continue, but clients with a pending
-        login are disconnected, as are all clients of fronts."""
+        login are disconnected, as are all clients of fronts that don't leave by themselves."""
         if not self._listeners.is_closed:
             self._listeners.close()
             while self._accepted:
                 self._accepted.popleft()[1].close()
             self._broadcast(messages.DropPendingLogins())
             for front in self.fronts:
-                front.send(messages.Stop(_FRONT_RELEASE_TIMEOUT_S))
+                if not self._leaves_by_itself(front.can_move):
+                    front.send(messages.Stop(_FRONT_RELEASE_TIMEOUT_S))
 
     def open_listeners(self) -> None:
         if not self._is_stopping:
             self._listeners.open()
 
-    def _update_core_status(self, **changes: int) -> None:
+    def _update_core_status(self, **changes: int | str) -> None:
         status = msgspec.structs.replace(self._core_status, **changes)
         if status != self._core_status:
             self._core_status = status
@@ -325,11 +336,11 @@ class GatewayPool:
         self._broadcast(messages.CloseAll())
 
     def disconnect_some(self, count: int) -> None:
-        """Disconnect about `count` clients of the node's own gateways, to shed them gradually while it cannot serve.
+        """Disconnect about `count` clients of the node and its fronts, to shed them gradually while it cannot serve.
 
         Ignored while earlier ones are still being closed."""
-        connections = self._own_connection_count
-        for gateway in self._own_gateways:
+        connections = self.connection_count_with_fronts
+        for gateway in self._active_gateways:
             if gateway.last_heartbeat.connections:
                 gateway.send(messages.CloseSome(-(-count * gateway.last_heartbeat.connections // connections)))
 
@@ -527,6 +538,10 @@ class GatewayPool:
     def connection_count(self) -> int:
         self.refresh_heartbeat()
         return self._own_connection_count
+
+    @property
+    def connection_count_with_fronts(self) -> int:
+        return self._sum("connections")
 
     @property
     def pending_writer_count(self) -> int:
