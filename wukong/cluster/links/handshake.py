@@ -98,7 +98,7 @@ def front_secret(secret: bytes) -> bytes:
 
 
 def secrets_of_front(configured: Sequence[str]) -> list[str]:
-    """List the secrets that a front tries, from its present and old ones. Each may be the cluster's or a derived one."""
+    """List the secrets that a front tries. Each configured one, present or old, may already be derived for fronts."""
     present, *old = configured or [""]
     return [present, *(front_secret(secret.encode()).decode() for secret in (present, *old)), *old]
 
