@@ -96,3 +96,8 @@ def test_a_busy_slot_gives_up_its_file_before_a_quiet_one(files):
     assert files.ranges == [(21, 61), (1, 2)]
     files.shrink(files.size_bytes - 1)
     assert files.ranges == [(21, 61), (2, 2)]
+
+
+def test_another_programs_dated_log_is_not_taken_for_a_file_of_the_archive(tmp_path):
+    (other := tmp_path / "01-15-2026.log").write_text("text")
+    assert reopened(tmp_path).size_bytes == 0 and other.exists()

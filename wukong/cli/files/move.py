@@ -11,7 +11,6 @@ The owners are written in this order. At no step are both stores active, and a s
 
 import asyncio
 import secrets
-import shutil
 from collections.abc import AsyncIterator, Callable, Collection
 from contextlib import suppress
 from functools import partial
@@ -27,7 +26,7 @@ from wukong.cli.files.copying import Mirror, pair_up, stored_files
 from wukong.cli.files.counting import counting_files
 from wukong.cli.files.server import OWNED, FileStatus, list_files, read_status
 from wukong.errors import WukongError
-from wukong.files.directory import INCOMING_FOLDER, DirectoryStore
+from wukong.files.directory import DirectoryStore
 from wukong.files.owner import Owner, read_owner, write_owner
 from wukong.files.store import FileStore, StoredFile, StoreError
 
@@ -112,8 +111,7 @@ class Move:
     async def _copy_and_pause(self, active: Owner, moving: Owner, filling: Owner) -> Outcome:
         if isinstance(self._target, DirectoryStore):
             # A killed run leaves parts of files, which may have been erased since.
-            with suppress(FileNotFoundError):
-                await asyncio.to_thread(shutil.rmtree, self._target.path / INCOMING_FOLDER)
+            await asyncio.to_thread(self._target.delete_parts)
         check_target = partial(_require_owner, self._target, filling)
         mirror = Mirror(self._source, self._target, check_target, partial(list_files, self._admin))
         with counting_files("copying and verifying", self._status.files_count) as add:

@@ -35,7 +35,7 @@ CHUNK_ENTRIES: Final = 1_000
 
 _STORED_LIMIT_BYTES: Final = 16 * MIB
 _HEADER: Final = struct.Struct("<QII")  # last index, size and CRC of the data
-_NAME: Final = re.compile(r"(\d+)-(\d+)-(\d+)\.log")  # slot, base, time
+_NAME: Final = re.compile(r"(\d{3,})-(\d{12,})-(\d+)\.log")  # slot, base, time
 _decode_entries = msgspec.msgpack.Decoder(list[Entry]).decode
 
 
