@@ -133,6 +133,20 @@ async def test_a_full_disk_during_a_log_format_upgrade_stops_the_node(
         await server.stop()
 
 
+async def test_the_warning_about_an_open_api_ends_with_a_reload_that_adds_the_token(
+    tmp_path: Path, monkeypatch
+) -> None:
+    server = Server(config := config_of(tmp_path))
+    try:
+        await server.start()
+        monkeypatch.setattr(type(config.http_addr), "is_loopback", False)
+        assert "managerToken is not set" in str(server.core.controller.problems())
+        await server.reload(replace(config, manager_token="new"))
+        assert "managerToken is not set" not in str(server.core.controller.problems())
+    finally:
+        await server.stop()
+
+
 async def test_reloaded_tokens_are_valid_immediately(tmp_path: Path) -> None:
     def config_with_tokens(*tokens: str) -> Config:
         return replace(config_of(tmp_path), manager_token=tokens[0], old_manager_token=tokens[1:])

@@ -24,6 +24,7 @@ from wukong.static import CONSOLE_DIRECTORY
 ALL = (1, 2, 3)
 LED = slot_status(0, 1, ALL)
 FIVE = slot_status(0, 1, range(1, 6))
+COPYING = "node 3 is copying data from the cluster, and may not serve clients until it has finished"
 
 
 def front(number: int, address: str) -> FrontStatus:
@@ -61,6 +62,21 @@ CASES = {
     "a node that waits for others": (
         cluster_status(node_status(1), slots=[], awaits="waiting for nodes: 2"),
         ["node 1001 does not serve yet: waiting for nodes: 2"],
+    ),
+    "a node that copies the data is reported once": (
+        replace(three_nodes(copying=True, health="starting", lag_entries=5_000), node=3, awaits="its log"),
+        [COPYING],
+    ),
+    "a copy hides no missing node": (
+        replace(
+            three_nodes(copying=True),
+            nodes=[node_status(1), node_status(2, connected=False), node_status(3, copying=True)],
+        ),
+        [
+            "missing peer: node 2 (host2:11110) is not responding",
+            "if one more node fails, slot 0 will become unavailable",
+            COPYING,
+        ],
     ),
     "a missing voter, so that another failure would stop the slot": (
         three_nodes(connected=False),
@@ -259,8 +275,8 @@ NODE_CASES = {
     "copies that the archive could not cover": (
         NodeMetrics(restarted_copies=[2, 5]),
         [
-            "warning node 7 has restarted a copy of slots 2, 5: its log archive lacks the entries since the copy began "
-            "(limits: wukong.logArchiveRetention, wukong.logArchiveBytes and free disk space)"
+            "warning node 7 has restarted a copy of slots 2, 5: its disk was nearly full, or its log archive lacks the "
+            "entries since the copy began"
         ],
     ),
     "a purge that a backup delays": (

@@ -24,6 +24,7 @@ HOME = Path("/d")
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 FACTS = NodeInfo(disk=7, slots=16, cluster=9, version=__version__)
 HEALTHY = healthy_cluster()
+COPYING = msgspec.structs.replace(HEALTHY, nodes=[msgspec.structs.replace(HEALTHY.nodes[0], copying=True)])
 AHEAD = {"a": -600.0, "b": -600.9, "c": -599.5}
 
 
@@ -137,6 +138,7 @@ CASES: list[tuple[CheckResult | list[CheckResult], str, str]] = [
     (api(connect_error="connection refused"), ERROR, "does not respond: connection refused"),
     (api(unauthorized=True), NOTE, "managerToken"),
     (api(unhealthy_reason="no majority"), ERROR, "no majority"),
+    (api(unhealthy_reason="starting", status=COPYING), OK, "responds"),
     (api(), OK, "healthy"),
     (cluster.evaluate_status(HEALTHY), OK, "3 nodes, every slot has a leader"),
     (cluster.evaluate_status(msgspec.structs.replace(HEALTHY, job="x")), NOTE, "in progress: x"),

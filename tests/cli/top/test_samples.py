@@ -97,6 +97,11 @@ def test_node_without_clients_or_joining_is_not_ok() -> None:
     assert [row.why for row in rows] == ["no majority", "", ""]
 
 
+def test_a_node_that_copies_the_data_is_not_ill() -> None:
+    status = msgspec.structs.replace(healthy_cluster(), nodes=[node_status(1001, health="starting", copying=True)])
+    assert states(build_rows(Sample(status=status), Sample(), {})) == {1001: "copying"}
+
+
 def test_node_with_two_addresses_is_one_row() -> None:
     sample = Sample(metrics={A: node_metrics(1001)}, errors={B: "no way"})
     assert states(build_rows(sample, Sample(), {B: 1001})) == {1001: "ok"}

@@ -74,13 +74,15 @@ async def test_a_restarted_follower_gets_a_new_view_unless_the_old_is_shared(env
 
 
 @in_virtual_time
-async def test_a_view_that_is_about_to_fill_the_disk_is_closed(env: Environment) -> None:
+async def test_a_view_that_is_about_to_fill_the_disk_is_closed_and_reported(env: Environment) -> None:
     leader, follower = env.pair(bytes_per_s=20_000)
     excess: asyncio.Queue[int] = asyncio.Queue()
     leader.snapshots.sender.wait_for_excess = excess.get
     env.loop.call_later(1, excess.put_nowait, 1 << 30)
+    reported: list[int] = []
+    env.loop.call_later(2, lambda: reported.extend(leader.snapshots.sender.restarted_slots()))
     await env.transfer(leader, follower)
-    assert copies_begun(env) == 2
+    assert (copies_begun(env), reported) == (2, [1])
 
 
 @pytest.mark.slow

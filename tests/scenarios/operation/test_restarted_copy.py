@@ -38,6 +38,7 @@ async def test_a_purge_restarts_a_copy_and_the_status_says_so(tmp_path: Path) ->
             await write_and_purge(api, 30)
             cluster[3].launch()
             await wait_for_response(api, "/cluster/status", lambda status: "to node 3" in str(status["snapshots"]))
+            await wait_for_response(api, "/cluster/status", lambda status: "node 3 is copying" in str(status))
             assert "copy_restarted" not in str(await api.get("/cluster/status"))
             await write_and_purge(api, 1)
             await wait_for_response(api, "/cluster/status", lambda status: "copy_restarted" in str(status["troubles"]))

@@ -141,6 +141,8 @@ def _state(status: NodeStatus | None, metrics: NodeMetrics | None, error: str) -
         health = (health or "serves no clients") if metrics.values.get("wukong_serving") == 0 else ""
     elif error or (status is not None and not status.connected):
         return "down", error or "the other nodes cannot reach it"
+    if status is not None and status.copying:
+        return "copying", ""
     if health:
         return "ill", health
     if status is not None and status.standby:

@@ -68,7 +68,7 @@ def _style(level: str) -> str:
 
 def _headline(view: View, width: int) -> Text:
     rows, status = view.rows, view.status
-    healthy_count = sum(not row.why for row in rows)
+    healthy_count = sum(not row.why and row.state != "copying" for row in rows)
     slots = status.slots if status is not None else []
     leaderless_count = sum(not slot.leader for slot in slots)
     parts = [view.time_of_day, f"{healthy_count} of {format_count(len(rows), 'node')} ok"]

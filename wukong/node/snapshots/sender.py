@@ -44,7 +44,7 @@ class _Lag:
     copy_index: int | None = None
     """Log index of the snapshot from which it pulled last."""
     is_restarted: bool = False
-    """It has lost a copy, because the entries after that snapshot were deleted."""
+    """The follower has lost a copy, because the leader lacked disk space or the entries after that snapshot."""
 
 
 @dataclass
@@ -195,7 +195,7 @@ class SnapshotSender:
         ]
 
     def restarted_slots(self) -> list[int]:
-        """The slots with an unfinished copy that has restarted because the archive lacked its entries."""
+        """The slots with an unfinished copy that has restarted for lack of archived entries or disk space."""
         since = self._clock.monotonic() - _FORGET_LAG_S
         return sorted({slot for (slot, _), lag in self._lags.items() if lag.is_restarted and lag.seen_at > since})
 
@@ -332,6 +332,8 @@ class SnapshotSender:
             view.slot,
             format_bytes(excess_bytes),
         )
+        for node, follower in view.followers.items():
+            self._lags[view.slot, node].is_restarted |= follower.last_pulled is not None
         self._close(view)
 
     def _close(self, view: _View) -> None:

@@ -116,6 +116,7 @@ export const formatLag = (node) => (node.connected || !node.lag_entries ? number
 
 export function nodeState(node, own) {
   if (node.id !== own && !node.connected) return html`<${Badge} tone="bad">${t("unreachable")}<//>`;
+  if (node.copying) return html`<${Badge} tone="warn">${t("copying")}<//>`;
   if (node.health) return html`<${Badge} tone="bad">${t(node.health)}<//>`;
   if (node.standby) return html`<${Badge} tone="warn">${t("standby")}<//>`;
   if (node.state !== "voter") return html`<${Badge} tone="warn">${t(node.state)}<//>`;
