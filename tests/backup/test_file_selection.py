@@ -16,7 +16,7 @@ from wukong.backup.branch import group_by_branch
 from wukong.backup.files import restoring, saving
 from wukong.backup.files import saved as saved_files
 from wukong.backup.files.restoring import FileRestore
-from wukong.backup.files.saved import files_of_slot, read_file_list, verify_files
+from wukong.backup.files.saved import FileProgress, files_of_slot, read_file_list, verify_files
 from wukong.backup.files.saving import FileFaults, FileSaver, FileSource, save_stopped_files
 from wukong.backup.files.selection import plan_files, required_files, survey_chain, uploaded_ids
 from wukong.backup.framing import entry_pair
@@ -150,6 +150,21 @@ async def test_a_restore_writes_an_erased_file_but_does_not_need_it(disks: Disks
     disks.back_up(directory=disks.store)
     restore = await disks.restore(state=state)
     assert (len(stored_files(restore.directory)), restore.count, restore.missing) == (expected, 2, [])
+
+
+async def test_a_failed_restore_with_a_random_cluster_id_can_be_repeated(disks: Disks) -> None:
+    backup, _ = disks.back_up(directory=disks.store)
+
+    async def restore(cluster: str, progress: FileProgress) -> None:
+        run = FileRestore(disks.folder / "restored", cluster, group_by_branch([backup])[0], is_alone=True)
+        await run.check()
+        await run.fill("", required_files(backup.path, backup.manifest.slots), [backup], progress)
+
+    with pytest.raises(ZeroDivisionError):
+        await restore("a", lambda done, total: 1 / 0)
+    await restore("b", lambda done, total: None)
+    with pytest.raises(DataError, match="another restore, of cluster b"):
+        await restore("c", lambda done, total: None)
 
 
 async def test_a_restore_completes_its_own_directory_and_refuses_all_others(disks: Disks, monkeypatch) -> None:

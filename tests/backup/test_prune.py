@@ -1,6 +1,7 @@
 """Which backups are deleted, and which are always kept."""
 
 import os
+import shutil
 import time
 from pathlib import Path
 
@@ -78,3 +79,16 @@ def test_an_interrupted_backup_is_deleted_but_not_one_in_progress(tmp_path: Path
     for each in (folder / "slot-000.rows", folder):
         os.utime(each, (time.time() - age_s,) * 2)
     assert plan_pruning(Lineage(tmp_path), 1).interrupted == ([folder] if age_s else [])
+
+
+def test_a_copied_backup_counts_once(tmp_path: Path) -> None:
+    *_, newest = (full(tmp_path, day) for day in (1, 2, 3))
+    shutil.copytree(newest.path, tmp_path / "before-upgrade")
+    assert days(plan_pruning(Lineage(tmp_path), 2).obsolete) == [1]
+
+
+def test_another_programs_folder_is_not_taken_for_an_interrupted_backup(tmp_path: Path) -> None:
+    full(tmp_path, 1)
+    (folder := tmp_path / "2026-photos.unfinished").mkdir()
+    os.utime(folder, (0, 0))
+    assert plan_pruning(Lineage(tmp_path), 1).interrupted == []

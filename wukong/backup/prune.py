@@ -20,7 +20,7 @@ from wukong.backup.branch import RETIRED, Branch, group_by_branch
 from wukong.backup.damage import ReadProgress, ignore_progress
 from wukong.backup.files.selection import files_without_copy, survey_chain
 from wukong.backup.lineage import History, Lineage, has_replaced
-from wukong.backup.manifest import UNFINISHED, Backup
+from wukong.backup.manifest import BACKUP_NAME, UNFINISHED, Backup, has_manifest
 from wukong.errors import DataError
 from wukong.limits import HOUR_MS
 from wukong.util.process import fsync_directory
@@ -158,7 +158,12 @@ def _divide_into_sets(branch: Branch) -> list[list[Backup]]:
     ranks = {each.manifest.id: rank for rank, each in enumerate(branch.backups)}
     for each in branch.backups:
         successors.setdefault(each.manifest.base, []).append(each)
-    sets = [[each] for each in branch.backups if each.manifest.base not in ranks]
+    # A backup whose folder was copied begins only one set.
+    sets_by_id: dict[str, list[Backup]] = {}
+    for each in branch.backups:
+        if each.manifest.base not in ranks:
+            sets_by_id.setdefault(each.manifest.id, []).append(each)
+    sets = sets_by_id.values()
     for members in sets:
         for member in members:
             members.extend(successors.pop(member.manifest.id, ()))
@@ -171,6 +176,8 @@ def _is_intact(branch: Branch, members: list[Backup], progress: ReadProgress) ->
 
 
 def _is_interrupted(folder: Path) -> bool:
+    if not BACKUP_NAME.match(folder.name) and not has_manifest(folder):
+        return False  # another program's folder
     times_s = []
     # The folder may be another user's, or its backup may have just finished.
     with suppress(OSError):

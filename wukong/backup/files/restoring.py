@@ -10,6 +10,8 @@ from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from wukong.backup.branch import Branch
 from wukong.backup.files.saved import FileProgress, SavedFile, find_copies
 from wukong.backup.manifest import Backup
@@ -30,9 +32,10 @@ class _DamagedCopy(Exception):
 class FileRestore:
     """The restore of the files into one directory. Methods raise DataError or StoreError.
 
-    cluster: the id of the new cluster, hex. source: the branch from which it is restored."""
+    cluster: the id of the new cluster, hex. source: the branch from which it is restored. is_alone: no other
+    run knows that id, as if it was chosen at random."""
 
-    def __init__(self, directory: Path, cluster: str, source: Branch) -> None:
+    def __init__(self, directory: Path, cluster: str, source: Branch, *, is_alone: bool = False) -> None:
         self.directory = directory
         self.is_taken = False
         """The new cluster already runs on other machines, and only it may change the directory."""
@@ -41,7 +44,13 @@ class FileRestore:
         self.missing: list[SavedFile] = []
         """Those of which no backup has an intact copy."""
         self._source = source
+        self._is_alone = is_alone
         self._owner = Owner(source.identity.installation, cluster, epoch=None)
+
+    @property
+    def _unnamed_owner(self) -> Owner:
+        """The owner while a run with a random id copies files. If that run fails, any other may continue."""
+        return replace(self._owner, cluster="")
 
     async def check(self) -> None:
         """Refuse a directory that is neither empty nor of this restore. Writes nothing."""
@@ -60,7 +69,7 @@ class FileRestore:
 
     async def _read_owner(self, store: DirectoryStore) -> Owner | None:
         owner, own = await read_owner(store), self._owner
-        if owner is None or owner == own:
+        if owner is None or owner in (own, self._unnamed_owner):
             return owner
         if owner.epoch is None:
             raise DataError(
@@ -100,12 +109,14 @@ class FileRestore:
                 progress(total - len(wanted), total)
 
         async with _open_store(self.directory) as store:
-            if await self._check_owner(store) is None:
-                await write_owner(store, self._owner)
+            if await self._check_owner(store) in (None, self._unnamed_owner):
+                await write_owner(store, self._unnamed_owner if self._is_alone else self._owner)
             await self._skip_present(store, files, wanted)
             for backup in backups:
                 if wanted and not self.is_taken:
                     await run_in_parallel(copy, find_copies(backup, wanted), _PARALLEL_COUNT)
+            if self._is_alone and await self._read_owner(store) == self._unnamed_owner:
+                await write_owner(store, self._owner)
         self.missing = [] if self.is_taken else [each for each in wanted.values() if each.is_required]
 
     async def _skip_present(

@@ -69,7 +69,7 @@ def restore_nodes(
         lineage, point = choose_point(path, time, partial(on_progress, 0))
     if cluster_id:
         _check_cluster_id(lineage, cluster, point)
-    store = NewStore(lineage, point, f"{cluster:x}", files_dir, is_left_out=is_without_files)
+    store = NewStore(lineage, point, f"{cluster:x}", files_dir, is_left_out=is_without_files, is_alone=not cluster_id)
     if not is_dry_run:
         store.check_choice()
     plan = make_plan(lineage, point, lists_all=is_dry_run and as_json)

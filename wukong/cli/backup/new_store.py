@@ -38,10 +38,18 @@ _CHOICE: Final = (
 class NewStore:
     """What a restore does about the files. Raises DataError if the directory cannot be used.
 
-    directory: --files-dir. is_left_out: --without-files. cluster: the new one's id, hex."""
+    directory: --files-dir. is_left_out: --without-files. cluster: the new one's id, hex. is_alone: that id is random.
+    """
 
     def __init__(
-        self, lineage: Lineage, point: RestorePoint, cluster: str, directory: Path | None, *, is_left_out: bool
+        self,
+        lineage: Lineage,
+        point: RestorePoint,
+        cluster: str,
+        directory: Path | None,
+        *,
+        is_left_out: bool,
+        is_alone: bool,
     ) -> None:
         self._backups = lineage.newest_first()
         self._quoted_path = shlex.quote(str(lineage.directory))
@@ -54,7 +62,7 @@ class NewStore:
         self._predates_private_files = False
         self._restore = None
         if directory and self._kind != "bucket":
-            self._restore = FileRestore(directory, cluster, point.branch)
+            self._restore = FileRestore(directory, cluster, point.branch, is_alone=is_alone)
             asyncio.run(self._restore.check())
 
     @property

@@ -35,13 +35,13 @@ def restore(
         typer.Option("--node-id", help="The node's cluster.nodeId. Specify one for each --data-dir.", metavar="ID"),
     ] = [DEFAULT_NODE],  # noqa: B006
     nodes: Annotated[
-        str,
+        str | None,
         typer.Option(
             "--nodes",
             help="The ids of all nodes of the new cluster, such as 1,2,3, if this command restores only some.",
             metavar="IDS",
         ),
-    ] = "",
+    ] = None,
     files_dir: Annotated[
         Path | None,
         typer.Option(
@@ -149,6 +149,9 @@ def restore(
     if channel == "" and not data_dir:
         # An unset variable in a script must not select all channels.
         raise typer.BadParameter("--channel is empty; specify a channel id")
+    if nodes == "" and len(data_dir) == 1:
+        # With an unset variable in a script, each machine would get a cluster of its own.
+        raise typer.BadParameter("--nodes is empty; list the ids of all nodes, or omit it to restore a single node")
     if data_dir if is_for_running_cluster else not (data_dir or dry_run):
         raise typer.BadParameter(
             "specify either --data-dir to restore a new node, or --channel or --deleted-since to restore messages "
@@ -167,7 +170,7 @@ def restore(
             path,
             data_dir,
             node_id,
-            nodes,
+            nodes or "",
             cluster_id,
             until,
             files_dir,
