@@ -3,17 +3,18 @@
 import os
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wukong.backup.branch import Branch
-from wukong.backup.manifest import Backup
+from wukong.backup.branch import Branch, Positions
+from wukong.backup.dating import NEVER_MS
+from wukong.backup.manifest import Backup, SlotSource
 from wukong.backup.replay import SlotReplay
 from wukong.backup.restore_point import find_sources
 from wukong.channel.commands import RestoredLane, RestoreEvents
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND
-from wukong.channel.messages.messages import message_size_bytes, messages_up_to_size
+from wukong.channel.messages.messages import last_seq, message_size_bytes, messages_up_to_size
 from wukong.channel.messages.streams import has_message_stream, read_message_stream
 from wukong.channel.queries import channels_with_id
 from wukong.channel.schema import row_keys
@@ -129,6 +130,28 @@ def open_channel(
     """
     slot = slot_of(channel.id, backup.manifest.slot_count)
     (source,) = find_sources(branch, {slot: backup}, progress)
+    with _replay_channel(source, slot, channel, progress) as state:
+        if state.head(channel_part(channel)) is None:
+            types = ", ".join(str(found.type) for found in channels_with_id(state, channel.id))
+            more = f". A channel with this id has type {types}; specify it with --type" if types else ""
+            raise DataError(f"{backup.path} has no channel {channel.id} of type {channel.type}{more}")
+        yield state
+
+
+def read_last_seq(branch: Branch, at: Positions, channel: ChannelId, progress: Callable[[int], None]) -> int | None:
+    """Read a channel's last seq at some positions of a branch. None if no intact backups lead there. Raises OSError."""
+    slot = slot_of(channel.id, branch.slot_count)
+    backup = next((each for each in branch.backups if each.manifest.slots[slot].index >= at[slot][0]), None)
+    if backup and (stretch := branch.stretch_to(backup, slot, NEVER_MS, at[slot])):
+        with suppress(DataError), _replay_channel(stretch.source, slot, channel, progress) as state:
+            return last_seq(state, channel)
+    return None
+
+
+@contextmanager
+def _replay_channel(
+    source: SlotSource, slot: int, channel: ChannelId, progress: Callable[[int], None]
+) -> Iterator[State]:
     part = channel_part(channel)
 
     def include_key(key: bytes) -> bool:
@@ -137,9 +160,4 @@ def open_channel(
 
     with temporary_store() as overlay:
         SlotReplay(overlay, source, progress, include_key).run()
-        state = State(slot, overlay.view(slot_prefix(slot, 0)), head_limit=0)
-        if state.head(part) is None:
-            types = ", ".join(str(found.type) for found in channels_with_id(state, channel.id))
-            more = f". A channel with this id has type {types}; specify it with --type" if types else ""
-            raise DataError(f"{backup.path} has no channel {channel.id} of type {channel.type}{more}")
-        yield state
+        yield State(slot, overlay.view(slot_prefix(slot, 0)), head_limit=0)

@@ -33,6 +33,12 @@ def record_parent(state: State, cluster: str, parent: Fork) -> None:
     state.put(row_keys.LINEAGE, msgspec.msgpack.encode(_LineageRow(cluster, parent)))
 
 
+def read_parent(state: State) -> Fork | None:
+    """Read from slot 0 of a running cluster which branch it continues."""
+    row = state.get(row_keys.LINEAGE)
+    return None if row is None else msgspec.msgpack.decode(row, type=_LineageRow).parent
+
+
 def read_identity(folder: Path, rows: SlotPart, cluster: str) -> Identity:
     """Read a cluster's identity from a backup's rows of slot 0. Raises DataError."""
     found = find_rows(folder / rows.file, rows, (row_keys.INSTALLATION_ID, row_keys.LINEAGE))

@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from wukong.backup.branch import Branch, Positions, Stretch, group_by_branch
 from wukong.backup.damage import ReadProgress
-from wukong.backup.manifest import UNFINISHED, Backup, has_manifest, list_backups, read_backup
+from wukong.backup.manifest import UNFINISHED, Backup, Fork, has_manifest, list_backups, read_backup
 from wukong.backup.slot_file import DAMAGE_ADVICE
 from wukong.backup.times import format_time
 from wukong.errors import DataError
@@ -110,18 +110,27 @@ class Lineage:
         return self.history_of(chosen[0]) if chosen else None
 
     def history_of(self, branch: Branch) -> History:
-        segments = [Segment(branch, branch.end)]
-        while fork := segments[-1].branch.identity.parent:
+        return History(self._add_ancestors([Segment(branch, branch.end)], branch.identity.parent, branch.slot_count))
+
+    def find_fork(self, branch: Branch, parent: Fork) -> Positions | None:
+        """Where a cluster that was restored from `parent` has left a branch; None if that is no ancestor of it."""
+        ancestors = self._add_ancestors([], parent, branch.slot_count)
+        return next((each.end for each in ancestors if each.branch is branch), None)
+
+    def _add_ancestors(self, segments: list[Segment], fork: Fork | None, slot_count: int) -> list[Segment]:
+        """Return the branch of a fork and its ancestors, oldest first, followed by `segments`."""
+        while fork:
             known = [each.branch for each in segments]
             candidates = [
                 each
                 for each in reversed(self.branches_of(fork.cluster, fork.epoch))
-                if (each.rollback, each.slot_count) == (fork.rollback, branch.slot_count) and each not in known
+                if (each.rollback, each.slot_count) == (fork.rollback, slot_count) and each not in known
             ]
             if not candidates:
                 break
-            segments.append(Segment(max(candidates, key=methodcaller("likeness", fork.positions)), fork.positions))
-        return History(segments[::-1])
+            parent = max(candidates, key=methodcaller("likeness", fork.positions))
+            segments, fork = [Segment(parent, fork.positions), *segments], parent.identity.parent
+        return segments
 
     def installation_of(self, branch: Branch) -> str:
         """A branch's installation id. Before log format 11 there is none, and its cluster's id stands in."""

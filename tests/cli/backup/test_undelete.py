@@ -214,6 +214,50 @@ def test_a_restored_cluster_is_led_to_the_backup_with_the_messages(chat: Chat, t
         other.kill()
 
 
+@pytest.mark.slow
+def test_messages_that_a_restore_to_a_time_has_lost_are_reported_and_stay_out(
+    chat: Chat, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    until_ms = time.time_ns() // 1_000_000
+    chat.send(3)
+    backup = chat.back_up()
+    other = ServerProcess(tmp_path / "other", {"wukong": {"slotCount": 2}})
+    chat.do("restore", chat.backups, "--data-dir", other.data_dir, "--until", until_ms)
+    other.start()
+    wukong = chat.wukong
+    chat.wukong = lambda *arguments: wukong(*arguments, "--api", other.http_url)
+
+    def restore() -> tuple[int, int, int]:
+        result = chat.wukong("restore", backup, "--channel", chat.name, "--json")
+        value = json.loads(result.stdout)
+        assert "hint from the server" not in caplog.text
+        assert result.exit_code == 1 and "after seq 3 that this cluster has never had" in str(value["problems"])
+        return value["restored"], value["present"], value["foreign"]
+
+    try:
+        assert restore() == (0, 3, 3)
+        chat.send(4)
+        assert restore() == (0, 3, 3)
+        # No stored message shows any longer that the seqs 4 to 6 were used again.
+        chat.keep_one()
+        assert restore() == (3, 0, 3)
+        chat.back_up()
+        assert restore() == (0, 3, 3)
+    finally:
+        other.kill()
+
+
+def test_a_channel_is_not_restored_from_another_installation(chat: Chat, tmp_path: Path) -> None:
+    other = ServerProcess(tmp_path / "other", {"wukong": {"slotCount": 2}})
+    other.start()
+    try:
+        chat.do("send", chat.name, "text", "--uid", "ann", "--http", "--api", other.http_url)
+        result = chat.wukong("restore", chat.backups, "--channel", chat.name, "--api", other.http_url)
+        assert result.exit_code == 1 and "is a backup of installation" in result.output
+    finally:
+        other.kill()
+
+
 def test_unusable_files_are_named(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> None:
     chat.keep_one()
     for file in chat.back_up().glob("*.log"):

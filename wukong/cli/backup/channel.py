@@ -13,7 +13,7 @@ from typing import Final
 
 from wukong.api.admin.restoring import RestoreBody, RestoredShape
 from wukong.api.data.channel_names import parse_operator_channel
-from wukong.backup.channel_backup import message_batches, newest_messages, open_channel, with_stream
+from wukong.backup.channel_backup import message_batches, newest_messages, open_channel, read_last_seq, with_stream
 from wukong.backup.deletions import Selection
 from wukong.backup.files.saved import files_of_slot
 from wukong.backup.lineage import History, Lineage
@@ -28,6 +28,7 @@ from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.cli.backup.restore_client import RestoreClient
+from wukong.cli.backup.shared_history import SharedHistory, find_shared_history
 from wukong.cli.backup.shortfalls import Reason
 from wukong.cli.backup.undelete import Undeletion
 from wukong.cli.common.options import channel_name
@@ -58,12 +59,26 @@ async def restore_channel(
         channel_part(channel),
         named or history.branch.furthest[slot_of(channel.id, history.branch.slot_count)],
     )
+    branch = history.branch_of(backup)
+    parent = own.branch.identity.parent if own else None
+    if not own and status.format >= UNDELETE_FORMAT:
+        await admin.check_installation(backup, branch.identity.installation)
+        parent = await admin.read_parent()
+    fork = parent and lineage.find_fork(branch, parent)
     run = Undeletion(admin, history, Selection(0, kind, channel.id), progress, files_from=files_from)
+
+    def read_fork_seq() -> int | None:
+        with interruptible():
+            return read_last_seq(branch, fork, channel, run.show_progress) if fork else None
+
     missing: list[str] = []
     with ExitStack() as stack:
         with interruptible():
-            state = stack.enter_context(open_channel(history.branch_of(backup), backup, channel, run.show_progress))
-        first, last = first_seq(state.peek_head(part)), min(last_seq(state, channel), before.last_seq)
+            state = stack.enter_context(open_channel(branch, backup, channel, run.show_progress))
+        saved_seq = last_seq(state, channel)
+        shared = await find_shared_history(admin, state, channel, min(saved_seq, before.last_seq), read_fork_seq)
+        first, last = first_seq(state.peek_head(part)), shared.last_seq
+        foreign = sum(1 for _ in newest_messages(state, part, last + 1, saved_seq))
         if own:
             await run.run(handled_seqs=range(first, last + 1))
         else:
@@ -87,6 +102,7 @@ async def restore_channel(
         await run.files.include_channel(slot_of(channel.id, len(status.slots)), channel)
     await run.files.upload()
     present = max(count - overlap - from_backup - len(recalled_seqs), 0)
+    missing += [_describe_foreign(foreign, shared)] if foreign else []
     problems = [*missing, *run.shortfalls.lines(), *run.faults, *erased, *_name_recalled(recalled_seqs)]
     lines = [summarize(channel_name(kind, channel_id), restored, present, before.policy)]
     if from_backup:
@@ -110,6 +126,7 @@ async def restore_channel(
         "channel_type": kind,
         "restored": restored,
         "present": present,
+        "foreign": foreign,
         "unerased_uids": unerased_uids,
         "recalled_seqs": recalled_seqs,
         "policy": before.policy,
@@ -143,6 +160,16 @@ async def _send(
         count += len(batch.messages)
         run.show_progress(len(body.messages))
     return count, restored, sorted(unerased_uids), sorted(recalled_seqs)
+
+
+def _describe_foreign(count: int, shared: SharedHistory) -> str:
+    text = (
+        f"Not restored: {format_count(count, 'message')} after seq {shared.last_seq} that this cluster has never had, "
+        "for example because it was restored to an earlier time. To read them, restore this backup on another "
+        "machine: docs/clones.md#rehearse-without-a-network"
+    )
+    doubt = "\nThe cluster may have had the oldest of them: for those, repeat this command with an earlier backup."
+    return text if shared.is_exact else text + doubt
 
 
 def _name_recalled(seqs: list[int]) -> list[str]:

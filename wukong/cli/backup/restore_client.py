@@ -3,6 +3,8 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
 from typing import Final, TypeVar
 
 import msgspec
@@ -11,12 +13,12 @@ from wukong.api.admin.restoring import DeletionsBody, DeletionsShape
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.backup.channel_backup import TEMPORARY_PREFIX, temporary_root
 from wukong.backup.lineage import History, Lineage
-from wukong.backup.manifest import Backup
+from wukong.backup.manifest import Backup, Fork
 from wukong.channel.schema.ids import ChannelId
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.options import channel_name
 from wukong.cli.common.output import Result, warn
-from wukong.client.errors import ApiUnavailable
+from wukong.client.errors import ApiRefused, ApiUnavailable
 from wukong.errors import WukongError
 
 RETRY_LIMIT_S: Final = 60.0
@@ -34,6 +36,23 @@ class RetentionState(msgspec.Struct):
     """None if all messages are kept."""
 
 
+class StoredMessage(msgspec.Struct):
+    message_seq: int
+    message_id: str
+
+
+class _MessagePage(msgspec.Struct):
+    """Response of GET /cluster/messages."""
+
+    data: list[StoredMessage]
+
+
+class _Installation(msgspec.Struct):
+    """Response of GET /file/status."""
+
+    installation: str
+
+
 class RestoreClient(FailoverClient):
     """FailoverClient with the requests that both kinds of restore need."""
 
@@ -44,6 +63,32 @@ class RestoreClient(FailoverClient):
         """Return the history of the running cluster, if the directory has a backup of it. Needs log format 11."""
         page = await self.post_with_retries(DeletionsShape, "/restore/deletions", DeletionsBody(0))
         return lineage.history_of_cluster(status.cluster, page.epoch, named)
+
+    async def read_parent(self) -> Fork | None:
+        """Return where the cluster was restored from. Nodes up to version 0.13 do not tell. Needs log format 11."""
+        return (await self.post_with_retries(DeletionsShape, "/restore/deletions", DeletionsBody(0))).parent
+
+    async def check_installation(self, backup: Backup, installation: str) -> None:
+        """Raise WukongError if the cluster has another installation id than a backup. Either id may be unknown."""
+        own = ""
+        with suppress(ApiRefused):  # nodes before version 0.8 lack the endpoint
+            own = installation and (await self.ask(_Installation, "GET", "/file/status")).installation
+        if own not in ("", installation):
+            raise WukongError(
+                f"{backup.path} is a backup of installation {installation}, but the cluster at {self.base_url} is "
+                f"installation {own}. Nothing was restored. Check the directory and --api"
+            )
+
+    async def read_newest_message(self, channel: ChannelId, up_to_seq: int) -> StoredMessage | None:
+        """Read a channel's newest stored message up to a seq, even if it is recalled, erased or expired."""
+        query = {
+            "channel_id": channel.id,
+            "channel_type": channel.type,
+            "offset_message_seq": up_to_seq + 1,
+            "limit": 1,
+        }
+        page = await _retry(partial(self.ask, _MessagePage, "GET", "/cluster/messages", query=query))
+        return page.data[0] if page.data else None
 
     async def read_retention(self, channel: ChannelId) -> RetentionState:
         """Read a channel's policy and range of seqs. Raises WukongError if it has never had a message."""
@@ -57,16 +102,20 @@ class RestoreClient(FailoverClient):
         return state
 
     async def post_with_retries(self, shape: type[T], path: str, body: object) -> T:
-        """Send an idempotent request, and repeat it for up to RETRY_LIMIT_S while the cluster is unavailable."""
-        deadline = time.monotonic() + RETRY_LIMIT_S
-        while True:
-            try:
-                return await self.ask(shape, "POST", path, body=body)
-            except ApiUnavailable:
-                if time.monotonic() >= deadline:
-                    warn("the restore is incomplete; repeat the command when the cluster is available")
-                    raise
-                await asyncio.sleep(_RETRY_DELAY_S)
+        return await _retry(partial(self.ask, shape, "POST", path, body=body))
+
+
+async def _retry(request: Callable[[], Awaitable[T]]) -> T:
+    """Send an idempotent request, and repeat it for up to RETRY_LIMIT_S while the cluster is unavailable."""
+    deadline = time.monotonic() + RETRY_LIMIT_S
+    while True:
+        try:
+            return await request()
+        except ApiUnavailable:
+            if time.monotonic() >= deadline:
+                warn("the restore is incomplete; repeat the command when the cluster is available")
+                raise
+            await asyncio.sleep(_RETRY_DELAY_S)
 
 
 async def run_restore(urls: list[str], token: str, restore: Callable[[RestoreClient], Awaitable[Result]]) -> Result:
