@@ -53,6 +53,6 @@ def test_only_the_login_history_is_deleted_from_its_folder(tmp_path: Path) -> No
 
 def test_only_parts_of_uploads_are_deleted_from_a_file_store(tmp_path: Path) -> None:
     put(tmp_path / "incoming/invoice.pdf")
-    put(tmp_path / f"incoming/{'a' * 32}.{'b' * 16}")
+    put(tmp_path / f"incoming/wkfile{'0' * 36}.{'b' * 16}")
     DirectoryStore(tmp_path).delete_parts()
     assert os.listdir(tmp_path / "incoming") == ["invoice.pdf"]

@@ -39,7 +39,6 @@ T = TypeVar("T")
 
 INCOMING_FOLDER: Final = "incoming"
 """Has the files that are being written, each named by its id and a random suffix."""
-_PART_NAME: Final = re.compile(r".+\.[0-9a-f]{16}")
 _THREADS_COUNT: Final = 16
 _SYNC_INTERVAL_BYTES: Final = 4 * MIB
 """The log may be on the same disk, and its own syncs would wait for one large one."""
@@ -152,7 +151,7 @@ class DirectoryStore:
     def delete_parts(self) -> None:
         """Delete the files that were being written, but not those of other programs. Blocks; raises OSError."""
         for path in (self.path / INCOMING_FOLDER).glob("*"):
-            if _PART_NAME.fullmatch(path.name):
+            if is_file_id(path.stem):
                 path.unlink(missing_ok=True)
 
     # -- reading --
