@@ -148,6 +148,12 @@ class DirectoryStore:
         await self._run(delete)
         return ""
 
+    def delete_parts(self) -> None:
+        """Delete the files that were being written, but not those of other programs. Blocks; raises OSError."""
+        for path in (self.path / INCOMING_FOLDER).glob("*"):
+            if is_file_id(path.stem):
+                path.unlink(missing_ok=True)
+
     # -- reading --
 
     async def read_owner(self) -> bytes | None:
