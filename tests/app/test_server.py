@@ -147,6 +147,23 @@ async def test_the_warning_about_an_open_api_ends_with_a_reload_that_adds_the_to
         await server.stop()
 
 
+@pytest.mark.parametrize("is_site", [False, True])
+async def test_a_trial_in_a_container_warns_about_tokens_only_if_its_data_is_a_sites(is_site, tmp_path, monkeypatch):
+    if is_site:
+        directory = DataDir(tmp_path, node_id=1001, slot_count=1)
+        directory.update(site={"data": str(tmp_path.resolve())})
+        directory.close()
+    server = Server(config := config_of(tmp_path))
+    try:
+        await server.start()
+        monkeypatch.setattr(type(config.http_addr), "is_loopback", False)
+        monkeypatch.setattr(Config, "is_container_demo", True)
+        problems = str(server.core.controller.problems())
+        assert ("managerToken is not set" in problems, "tokenAuthOn is off" in problems) == (is_site, is_site)
+    finally:
+        await server.stop()
+
+
 async def test_reloaded_tokens_are_valid_immediately(tmp_path: Path) -> None:
     def config_with_tokens(*tokens: str) -> Config:
         return replace(config_of(tmp_path), manager_token=tokens[0], old_manager_token=tokens[1:])

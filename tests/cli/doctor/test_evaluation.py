@@ -165,6 +165,13 @@ def test_unknown_values_are_no_errors() -> None:
     assert [each.level for each in stopped] == [NOTE]
 
 
+@pytest.mark.parametrize(("is_listed", "level"), [(True, NOTE), (False, ERROR)])
+async def test_a_connected_node_is_not_reported_as_stopped_because_its_name_is_unknown_here(is_listed, level):
+    # This name is too long for a DNS query, so its lookup fails without the network.
+    report = await cluster.query_node(f"http://{'a.' * 200}test:1", "", is_listed=is_listed)
+    assert [each.level for each in cluster.evaluate_reports([report], Identity(), 0)] == [level]
+
+
 def test_clock_offset_from_a_date_header() -> None:
     assert cluster._ahead_s("Wed, 25 Nov 2026 00:00:10 GMT", 1795564800.5) == pytest.approx(10)
     assert cluster._ahead_s("", 0) is None

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from tests.scenarios.operation.test_doctor import config_of, doctor
 from tests.support.cluster import running_cluster
 from tests.support.http import Api, open_api
 
@@ -39,6 +40,8 @@ async def test_a_purge_restarts_a_copy_and_the_status_says_so(tmp_path: Path) ->
             cluster[3].launch()
             await wait_for_response(api, "/cluster/status", lambda status: "to node 3" in str(status["snapshots"]))
             await wait_for_response(api, "/cluster/status", lambda status: "node 3 is copying" in str(status))
+            report = await asyncio.to_thread(doctor, config_of(cluster[3]))
+            assert (report.at("error"), report.has_finding("warning", "cluster", "node 3 is copying")) == ([], True)
             assert "copy_restarted" not in str(await api.get("/cluster/status"))
             await write_and_purge(api, 1)
             await wait_for_response(api, "/cluster/status", lambda status: "copy_restarted" in str(status["troubles"]))

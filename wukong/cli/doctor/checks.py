@@ -85,6 +85,9 @@ async def run_checks(
         results.append(machine.evaluate_worker_count(config.wukong.workers, available_cpus(), available_memory_bytes()))
     own_url = f"http://{config.http_addr.from_here}" if config is not None else ""
     reports = await cluster.query_nodes(urls or ([own_url] if pid else []), token)
+    if any(each.is_copying and each.status and each.status.node == node for each in reports):
+        # A node opens its client ports only after it has copied the data.
+        results = [each for each in results if each.check != ports.CHECK]
     results += cluster.evaluate_reports(reports, identity, node, stopped="" if pid else own_url)
     if config is not None and not (pid and any(report.reports_problems for report in reports)):
         results += from_problems("back ends", unreachable_backends(await backend_checks.find_unreachable(config)))
