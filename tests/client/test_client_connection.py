@@ -11,6 +11,7 @@ import pytest
 
 from tests.client.conftest import QUICK, address_of, miss, publish, texts
 from tests.support.fake_server import GROUP, PERSON, FakeServer, Session
+from tests.support.waiting import until
 from wukong.client import (
     Backoff,
     ClientClosed,
@@ -169,6 +170,22 @@ async def test_short_connections_back_off_and_log_a_warning(
         await server.until_logged_in("a", 9)
     assert waits == [1.0, 2.0, 4.0, 8.0, 16.0, 30.0, 30.0, 30.0]
     assert caplog.text.count("does another client use device_id") == 1
+
+
+async def test_one_short_connection_after_an_outage_is_not_blamed_on_another_client(server, caplog):
+    waits = []
+
+    async def sleep(seconds):
+        waits.append(seconds)
+        server.refuse_connections = len(waits) < 3
+
+    async with connect(server.tcp, "a", sleep=sleep) as a:
+        for logins_count in (1, 2):
+            session = await server.until_logged_in("a", logins_count)
+            await until(lambda: a.state is State.CONNECTED)
+            session.cut()
+        await server.until_logged_in("a", 3)
+    assert "does another client use device_id" not in caplog.text
 
 
 async def test_client_gives_up_at_the_attempts_limit(server: FakeServer) -> None:
