@@ -58,8 +58,9 @@ def explain_refused_trial(config: Config) -> str:
         is_refused = loses_protection and not config.manager_token and site.start == starts
         danger = "read and send all messages"
         advice = (
-            ". With Compose, run `docker compose up` in the directory whose .env has the site's settings, such as "
-            "WUKONG_CONFIG, or set COMPOSE_PROJECT_NAME to start a separate trial"
+            ". With Compose, remove all containers with `docker compose --profile '*' down`, which keeps the data. "
+            "Then start the site in the directory whose .env has its settings, such as WUKONG_CONFIG. A separate trial "
+            "needs another COMPOSE_PROJECT_NAME"
         )
     if not is_refused:
         return ""

@@ -235,6 +235,6 @@ class Front:
         self._link_context.log.write(
             logging.WARNING,
             ("home", seed.node_id),
-            f"this front cannot serve clients until it connects to a node; {problem}",
+            f"this front cannot serve clients until a healthy node accepts it; {problem}",
         )
         return None
