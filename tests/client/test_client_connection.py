@@ -182,7 +182,7 @@ async def test_one_short_connection_after_an_outage_is_not_blamed_on_another_cli
     async with connect(server.tcp, "a", sleep=sleep) as a:
         for logins_count in (1, 2):
             session = await server.until_logged_in("a", logins_count)
-            await until(lambda: a.state is State.CONNECTED)
+            await until(lambda: a.state is State.SYNCED)
             session.cut()
         await server.until_logged_in("a", 3)
     assert "does another client use device_id" not in caplog.text
