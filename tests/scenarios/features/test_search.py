@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.http import ApiError, open_api
 from tests.support.server import ServerProcess
+from wukong.client import connect
 
 pytestmark = pytest.mark.slow
 
@@ -59,11 +60,16 @@ async def test_users_find_the_messages_they_may_read_also_after_a_restart(tmp_pa
 
 
 async def test_a_disabled_feature_deletes_the_data_it_had_written(tmp_path: Path) -> None:
-    server = ServerProcess(tmp_path, {"wukong": {"searchOn": False, "loginRetention": "off"}})
+    server = ServerProcess(tmp_path)
+    await asyncio.to_thread(server.start)
+    async with open_api(server.http_url) as api, connect(server.ws_url, "alice"):
+        await api.create("lunch", ["alice"])
+        await send_text(api, "alice", "lunch", "a secret")
+        assert await texts(api, "secret") == ["a secret"]
+    assert await asyncio.to_thread(server.stop) == 0
     folders = [server.data_dir / "search", server.data_dir / "logins"]
-    for folder in folders:
-        folder.mkdir(parents=True)
-        (folder / "words").write_text("a secret")
+    assert all(list(folder.iterdir()) for folder in folders)
+    server.settings["wukong"] = {"searchOn": False, "loginRetention": "off"}
     await asyncio.to_thread(server.start)
     async with open_api(server.http_url) as api:
         with pytest.raises(ApiError, match="search is off on this node"):
