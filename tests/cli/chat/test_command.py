@@ -103,3 +103,4 @@ def test_a_piped_chat_fails_if_a_line_is_not_sent(node: ServerProcess, text: str
     command = [sys.executable, "-m", "wukong", "chat", "--uid", "ann", *addresses]
     finished = subprocess.run(command, input=text, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
     assert finished.returncode == 1 and words in finished.stdout, finished.stderr
+    assert "Traceback" not in finished.stderr

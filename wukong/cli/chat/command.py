@@ -78,5 +78,7 @@ def chat(
 
     # The chat shows changes of the connection itself.
     logging.getLogger("wukong.client").setLevel(logging.CRITICAL)
-    if run(chat_until_quit()).has_lost_input and not is_interactive():
+    # Checked first, because the end of a pipe closes stdin.
+    is_piped = not is_interactive()
+    if run(chat_until_quit()).has_lost_input and is_piped:
         raise typer.Exit(EXIT_REFUSED)
