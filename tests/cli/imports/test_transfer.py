@@ -623,6 +623,24 @@ async def test_no_failed_request_makes_the_next_run_lose_commands(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("uid", "waiting_count"), [("stranger", 3), ("member", 0)])
+async def test_a_user_who_fails_in_every_run_holds_back_only_the_commands_of_their_channels(
+    sides: Sides, uid: str, waiting_count: int
+) -> None:
+    data = OldData()
+    add_commands(data, 3)
+    data.members, data.talks = {(2, "g"): ["member", "reader"]}, {"reader": {}, "stranger": {}}
+    data.seats = {COMMANDS: {"reader": 0, "member": 0}}
+    async with FlakyServer(data) as old:
+        for _ in range(2):
+            old.url_part = f"uid={uid}"
+            assert not (await sides.run(old)).is_equal
+        assert await waiting_counts(sides, "reader") == [waiting_count]
+        assert (await sides.run(old)).is_equal
+    assert await waiting_counts(sides, "reader", "member") == [3, 3]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("url_part", ["/channel/messagesync", "/subscribers"])
 async def test_no_failed_request_makes_the_next_run_lose_unread_messages(sides: Sides, url_part: str) -> None:
     data = one_group()

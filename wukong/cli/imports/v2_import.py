@@ -66,6 +66,7 @@ class Importer(Transfer):
         self._had_lists = self.state.marked("lists")
         self._unfinished_logs = self.state.marked("unfinished")
         self._uids_without_cursors: set[str] = set()
+        self._previously_failed_uids = {uid for uid, error in self.state.users() if error}
 
     async def run(self) -> Report:
         """Copy everything that is not copied yet and return the comparison.
@@ -154,9 +155,9 @@ class Importer(Transfer):
         is_first_copy = not self.state.position(log)[0] or log in self._unfinished_logs
         self.state.mark("unfinished", [log])
         members = await self._members(channel)
-        self._require_known_recipients(channel, members)
-        cursors = self.state.command_cursors(log)
         recipients = [*implicit_members(channel), *(members or ())]
+        self._require_known_recipients(channel, members, recipients)
+        cursors = self.state.command_cursors(log)
         # Users who have left since an earlier pass are still members here, and would get the new commands.
         await self._remove_members(channel, sorted(self.state.former_members_of(channel).difference(cursors)))
         # Former members with a read position have commands to fetch, so they must be members while these are copied.
@@ -171,14 +172,16 @@ class Importer(Transfer):
         self.state.unmark("unfinished", [log])
         self.state.finish_channel(log, [])
 
-    def _require_known_recipients(self, channel: ChannelId, members: list[str] | None) -> None:
+    def _require_known_recipients(self, channel: ChannelId, members: list[str] | None, recipients: list[str]) -> None:
         """Raise OldServerError if a channel's command messages must wait for the next pass.
 
         A later pass cannot add recipients to copied commands, and cannot lower a read position.
         """
         if self.state.has_pending_members(channel, members):
             raise OldServerError("not copied until the channel and its current members are copied")
-        if uid := next(iter(self._uids_without_cursors), None):
+        # Any user may be a former member. But one who fails in every pass must not hold back all channels for ever.
+        ignored_uids = self._previously_failed_uids.difference(recipients)
+        if uid := next((uid for uid in self._uids_without_cursors if uid not in ignored_uids), None):
             raise OldServerError(f"not copied until the old server lists the command messages that wait for {uid}")
 
     async def _copy_record(self, channel: ChannelId) -> list[str] | None:
@@ -214,7 +217,7 @@ class Importer(Transfer):
     # -- users --
 
     async def _copy_user(self, uid: str) -> None:
-        # The positions come first, because no command messages are copied while those of any user are unknown.
+        # The positions come first, because command messages wait while those of a user are unknown.
         cursors = await self._read_command_cursors(uid)
         listed = await self.old.conversations(uid)
         conversations = [each for each in listed if _is_copied(each.channel) and self._is_selected(each.channel)]
