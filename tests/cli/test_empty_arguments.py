@@ -20,7 +20,6 @@ from wukong.client import AdminClient, ApiRefused, ChannelType
         ("channel create lunch '' --reset", "UID"),
         ("webhook drop --all --event '' --yes", "--event"),
         ("restore backups --deleted-since '2026-03-01 14:00' --channel ''", "--channel"),
-        ("restore backups --data-dir data --nodes '' --cluster-id ''", "--nodes"),
     ],
 )
 def test_an_empty_filter_is_refused_before_any_request(wukong, command, name):

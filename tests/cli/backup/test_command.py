@@ -101,6 +101,14 @@ def test_contradictory_restore_options_are_refused(
     assert message in result.stderr.replace("\n", " ")
 
 
+def test_an_empty_list_of_nodes_restores_a_single_node_with_a_warning(wukong: RunWukong, tmp_path: Path) -> None:
+    make(tmp_path / "backups" / "1", [("rows", 1, 1, [applied(1, 1)])])
+    options = ("--data-dir", tmp_path / "data", "--nodes", "", "--cluster-id", "", "--json")
+    result = wukong("restore", tmp_path / "backups", *options)
+    assert [each["node"] for each in json_output(result)["nodes"]] == [1001]
+    assert "--nodes is empty" in result.stderr
+
+
 def test_directory_without_backups_is_reported(wukong: RunWukong, tmp_path: Path) -> None:
     assert "contains no backups" in wukong("backup", "verify", tmp_path).stderr
     assert "there is no directory" in wukong("backup", "list", tmp_path / "none").stderr

@@ -10,7 +10,7 @@ import typer
 from wukong.cli.backup.shared import BackupPath, read_time
 from wukong.cli.common import options
 from wukong.cli.common.command import command
-from wukong.cli.common.output import Result
+from wukong.cli.common.output import Result, warn
 from wukong.cli.common.progress import progress
 from wukong.constants import GROUP
 
@@ -151,7 +151,7 @@ def restore(
         raise typer.BadParameter("--channel is empty; specify a channel id")
     if nodes == "" and len(data_dir) == 1:
         # With an unset variable in a script, each machine would get a cluster of its own.
-        raise typer.BadParameter("--nodes is empty; list the ids of all nodes, or omit it to restore a single node")
+        warn("--nodes is empty, so this restores a single node. For a cluster, list the ids of all its nodes")
     if data_dir if is_for_running_cluster else not (data_dir or dry_run):
         raise typer.BadParameter(
             "specify either --data-dir to restore a new node, or --channel or --deleted-since to restore messages "
