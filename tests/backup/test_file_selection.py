@@ -162,7 +162,10 @@ async def test_a_failed_restore_with_a_random_cluster_id_can_be_repeated(disks: 
 
     with pytest.raises(ZeroDivisionError):
         await restore("a", lambda done, total: 1 / 0)
+    # A killed run also leaves the part of a file.
+    (part := disks.folder / "restored" / INCOMING_FOLDER / f"{id_of(7)}.0123").write_bytes(b"fi")
     await restore("b", lambda done, total: None)
+    assert not part.exists()
     with pytest.raises(DataError, match="another restore, of cluster b"):
         await restore("c", lambda done, total: None)
 

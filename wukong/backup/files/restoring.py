@@ -116,6 +116,8 @@ class FileRestore:
                 if wanted and not self.is_taken:
                     await run_in_parallel(copy, find_copies(backup, wanted), _PARALLEL_COUNT)
             if self._is_alone and await self._read_owner(store) == self._unnamed_owner:
+                # A killed run leaves parts of files. With a shared id, they could be another machine's work.
+                await asyncio.to_thread(store.delete_parts)
                 await write_owner(store, self._owner)
         self.missing = [] if self.is_taken else [each for each in wanted.values() if each.is_required]
 
