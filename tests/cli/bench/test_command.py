@@ -12,6 +12,7 @@ import psutil
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.fake_server import Channel, FakeServer, Session, Stored, in_thread
 from tests.support.server import ServerProcess
 from wukong.cli.bench import cases
 
@@ -59,6 +60,22 @@ def test_benchmark_counts_are_consistent(
         assert metrics["generators_cpu_pct"] is not None
     if case not in ("latency", "storm"):
         assert metrics["server_rss_mib"] > 10
+
+
+class UnreliableServer(FakeServer):
+    """Loses a channel's message 3, delivers message 4 twice, and message 5 after message 6."""
+
+    async def fan_out(self, channel: Channel, stored: Stored, origin: Session | None = None) -> None:
+        for seq in {3: [], 4: [4, 4], 5: [], 6: [6, 5]}.get(stored.seq, [stored.seq]):
+            await super().fan_out(channel, channel.messages[seq - 1], origin)
+
+
+@pytest.mark.slow
+def test_a_duplicate_does_not_hide_a_lost_message(wukong: RunWukong) -> None:
+    with in_thread(UnreliableServer()) as node:
+        options = ("--members", "2", "--rate", "20", "--seconds", "0.5", "--api", node.url, "--tcp", node.tcp)
+        metrics = json_output(wukong("bench", "fanout", *options, "--json"))["median"]
+    assert (metrics["expected"], metrics["received"], metrics["missing"]) == (20, 18, 2)
 
 
 def test_repeated_runs_show_median_and_range(on_node: RunWukong) -> None:

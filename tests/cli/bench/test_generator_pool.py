@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from wukong.cli.bench import generator_pool
 from wukong.cli.bench.generator_pool import GeneratorPool
 from wukong.errors import WukongError
 
@@ -20,6 +21,14 @@ async def test_calls_reach_every_process_and_errors_are_raised() -> None:
             )
         # The processes survive an error.
         assert await generators.call_all("reset") == [{}, {}]
+
+
+@pytest.mark.slow
+async def test_a_load_may_last_longer_than_the_timeout_of_a_call(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with GeneratorPool(1) as generators:
+        await generators.call_all("reset")
+        monkeypatch.setattr(generator_pool, "CALL_TIMEOUT_S", 0.9)
+        assert await generators.call_all("stay_idle", role="idle", seconds=1, ping_interval_s=1) == [{"pings": 0}]
 
 
 async def test_call_fails_if_a_process_has_died() -> None:

@@ -18,6 +18,7 @@ DELIVERY_TIMEOUT_S: Final = 3.0
 """Deliveries count as complete when none has arrived for this long."""
 STOP_TIMEOUT_S: Final = 5.0
 CALL_TIMEOUT_S: Final = 900.0
+"""In addition to the time of a load."""
 
 T = TypeVar("T")
 
@@ -92,7 +93,9 @@ class GeneratorPool:
             return result
 
         calls = [(pipe, part) for pipe, part in zip(self._pipes, parts, strict=True) if part is not None]
-        async with asyncio.timeout(CALL_TIMEOUT_S):
+        # With a slow server, a load at a fixed rate takes up to twice its time.
+        load_s = 2 * max((part.get("seconds", 0) for _, part in calls), default=0)
+        async with asyncio.timeout(CALL_TIMEOUT_S + load_s):
             results = await asyncio.gather(
                 *(loop.run_in_executor(self._threads, call_generator, *call) for call in calls)
             )

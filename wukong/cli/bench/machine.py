@@ -60,7 +60,8 @@ class MachineBenchmark:
         plan = layout.plan_cluster(1, base_port=_free_base_port())
         self._node = plan.nodes[0]
         self._directory = directory / "node"
-        self._node_config = layout.node_config(self._node, plan, str(self._directory))
+        # The chat demo would need a fixed port, which another server on this machine may have.
+        self._node_config = {**layout.node_config(self._node, plan, str(self._directory)), "demo": {"on": False}}
 
     @asynccontextmanager
     async def _server(self) -> AsyncIterator[BenchmarkRun]:
