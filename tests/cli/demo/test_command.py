@@ -114,3 +114,10 @@ def test_missed_duplicate_and_misplaced_messages_are_counted() -> None:
     assert (result.expected, result.missed) == (5, 1)
     assert (result.doubles, result.out_of_order) == (1, 1)
     assert not result.is_clean
+
+
+def test_a_second_message_with_the_same_seq_is_misplaced() -> None:
+    recipient, result = Recipient(), VariantResult("judged")
+    recipient.received = [("a", 1), ("b", 1)]
+    recipient.evaluate(["a", "b"], result)
+    assert result.out_of_order == 1

@@ -33,6 +33,8 @@ async def demo(
     The test works with any server that implements WuKongIM's API. Exits with status 1 if any message was lost,
     duplicated, delivered out of order or rejected.
 
+    The test's users, channels and messages remain on the server and reach its webhook, so use a test server.
+
     Example: wukong demo --api http://127.0.0.1:5001 --tcp 127.0.0.1:5100 --count 200
     """
     from rich.console import Group

@@ -8,8 +8,8 @@ stored and reaches the other members, but U never gets it. Only routes and packe
     stream     A sends without a pause while users are added one by one; each must get all that was sent after the add
     commands   A sends a command message to a group, B is added, A sends another one: B must get that one
 
-All users stay connected, so every message must be pushed. A message received twice counts as a duplicate, one with a
-lower seq than the previous one as out of order.
+All users stay connected, so every message must be pushed. A message received twice counts as a duplicate, one whose
+seq is not above the previous one as out of order.
 """
 
 import asyncio
@@ -81,7 +81,7 @@ class Recipient:
         for number, seq in self.received:
             if number in seen_numbers:
                 result.doubles += 1
-            elif seq and seq < last_seq:
+            elif seq and seq <= last_seq:
                 result.out_of_order += 1
             seen_numbers.add(number)
             last_seq = max(last_seq, seq)
