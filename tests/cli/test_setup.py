@@ -146,6 +146,19 @@ def test_nginx_gets_the_host_and_the_ports_of_the_configuration(machine: Machine
     assert "WUKONG_API=http://127.0.0.1:7001\n" in files[JOB_SETTINGS]
 
 
+def test_it_says_that_nginx_shares_an_api_without_a_token(machine: Machine) -> None:
+    assert not any("managerToken" in note for note in machine.set_up()["notes"])
+    del machine.settings["managerToken"]
+    (note,) = (note for note in machine.set_up()["notes"] if "managerToken" in note)
+    assert "10.0.0.0/8" in note
+
+
+def test_a_webhook_at_the_servers_own_api_does_not_make_the_api_public(machine: Machine) -> None:
+    machine.configure({"webhook.httpAddr": "http://localhost:5001/plugins/push/webhook"})
+    assert any("--backend" in note for note in machine.set_up()["notes"])
+    assert "return 404;" in directives(machine.files()[SITE])
+
+
 def test_nginx_exposes_neither_a_remote_webhook_nor_a_console_without_a_url(machine: Machine) -> None:
     machine.configure({"webhook.httpAddr": "http://10.0.0.7:3000/", "manager": {}})
     assert "--backend" in machine.set_up()["notes"][0]

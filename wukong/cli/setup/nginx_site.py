@@ -52,6 +52,11 @@ def render_site(
             )
     if not _trusts_nginx(config, config.ws_addr):
         notes.append("all clients will appear to come from nginx's IP address; add it to wukong.trustedProxies")
+    if not config.manager_token:
+        notes.append(
+            "managerToken is NOT SET, so every machine in 10.0.0.0/8 can read and send all messages at "
+            f"https://{url.netloc}/wukong/. Unless the service's variables set it, add it before you reload nginx"
+        )
     backend = backend or _find_backend(config)
     if not backend:
         notes.append(
@@ -113,7 +118,9 @@ def _find_backend(config: Config) -> str:
     """Return host:port of a webhook on this machine. A remote one may be a service that must not become public."""
     url = urlsplit(config.webhook.http_addr)
     address = Address(url.hostname or "", url.port or 80)
-    return str(address) if url.scheme == "http" and address.is_loopback else ""
+    # A plugin can receive the webhook at our own API, which must not become public either.
+    is_backend = url.scheme == "http" and address.is_loopback and address.port != config.http_addr.port
+    return str(address) if is_backend else ""
 
 
 def _find_path(notes: list[str], key: str, text: str, site: SplitResult) -> str | None:
