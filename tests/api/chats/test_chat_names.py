@@ -74,3 +74,12 @@ async def test_the_api_refuses_an_agents_reply_to_its_own_uid(api: Api) -> None:
     response = await api.call("POST", "/message/send", body)
     assert response.status == 400
     assert "USER@AGENT" in response.body["hint"]
+
+
+@pytest.mark.parametrize("version", [2, 3])
+async def test_a_chat_with_oneself_is_read_by_its_stored_id(version: int) -> None:
+    async with Api(await Stack().start(Settings(format=NEWEST_FORMAT, api_version=version))) as api:
+        await send(api, channel_id="a", channel_type=1, from_uid="a", client_msg_no="note")
+        query = "channel_id=a@a&channel_type=1&login_uid=a&client_msg_no=note"
+        for path in ("/message/byclientmsgno", "/channel/max_message_seq", "/channel/last_message"):
+            assert (await api.get(f"{path}?{query}")).get("message_seq") == 1, path
