@@ -193,3 +193,10 @@ async def test_accounts_of_a_former_data_source_can_be_removed_and_forgotten(api
     await api.post("/user/forget", {"uid": "c"})
     state = api.stack.use_cases.slots.local_state("g")
     assert [uid for uid in ("a", "b", "c", "kept") if is_system(state, uid)] == ["kept"]
+
+
+async def test_accounts_of_a_former_data_source_can_be_forgotten_concurrently(api: Api) -> None:
+    await api.stack.use_cases.users.set_datasource_system_uids(["a", "b", "c", "kept"])
+    await asyncio.gather(*(api.post("/user/forget", {"uid": uid}) for uid in "abc"))
+    state = api.stack.use_cases.slots.local_state("g")
+    assert [uid for uid in ("a", "b", "c", "kept") if is_system(state, uid)] == ["kept"]
