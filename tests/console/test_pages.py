@@ -609,3 +609,12 @@ async def test_retention_does_not_take_a_one_to_one_chat_for_a_group(node: Serve
         await expect(visit.page.get_by_text("no group has this channel_id")).to_be_visible()
         await expect(visit.page.get_by_text("Deleted so far")).to_have_count(0)
         visit.complaints = [each for each in visit.complaints if "/retention/kept" not in each]
+
+
+async def test_retention_does_not_take_a_visitors_chat_for_a_group(page: Page, api: Api) -> None:
+    await api.post("/channel", {"channel_id": "guest-7", "channel_type": 10})
+    await open_page(page, "retention?id=guest-7&type=2")
+    await expect(page.get_by_text("There is no channel guest-7")).to_be_visible()
+    for place in ("id=guest-7&type=10", "id=future-group&type=2"):
+        await open_page(page, f"retention?{place}")
+        await expect(page.get_by_text("Deleted so far")).to_be_visible()

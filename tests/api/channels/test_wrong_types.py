@@ -5,16 +5,15 @@ from urllib.parse import urlencode
 
 import pytest
 
-from tests.api.calls import OK, Api, send
+from tests.api.calls import OK, Api, create_group, send
 from wukong.constants import AGENT, CUSTOMER_SERVICE, GROUP, INFO, PERSON, VISITORS
 
 CHATS = [("a@b", PERSON), ("b@a", PERSON), ("a@helper", AGENT), ("a", VISITORS)]
 REQUESTS = [
-    ("POST", "/retention/set", {"channel_type": GROUP}),
     ("POST", "/message/report/close", {"message_seq": 1}),
-    ("GET", "/retention/kept", {"channel_type": GROUP}),
     ("GET", "/message/search", {}),
     ("GET", "/message/reports", {}),
+    ("GET", "/message/reported", {}),
     ("GET", "/message/report/context", {"message_seq": 1}),
     ("GET", "/user/restricted", {}),
     ("GET", "/channel/rules", {}),
@@ -45,6 +44,33 @@ async def test_a_chat_is_not_taken_for_a_group(api: Api, method: str, path: str,
         assert await read_status(channel_id=channel_id) == 400
         assert await read_status(channel_id=channel_id, channel_type=kind) == 200
     assert await read_status(channel_id="future") == 200
+
+
+@pytest.mark.parametrize(
+    "path",
+    ["/retention/kept", "/message/search", "/message/reports", "/message/reported", "/user/restricted"]
+    + [f"/channel/{name}" for name in ("rules", "data", "moderators")],
+)
+async def test_a_future_group_can_be_read_by_its_type_although_another_chat_has_its_id(api: Api, path: str) -> None:
+    for channel_id, kind in CHATS:
+        url = f"{path}?{urlencode({'channel_id': channel_id})}&channel_type="
+        assert (await api.call("GET", f"{url}{kind}")).status == 200
+        assert (await api.call("GET", f"{url}{GROUP}")).status == (400 if "@" in channel_id else 200)
+
+
+async def test_a_policy_for_a_future_group_gets_a_hint_if_another_chat_has_its_id(api: Api) -> None:
+    assert "the channel of type 10" in await read_hint(api, "/retention/set", "a", GROUP, count=1)
+    await create_group(api, "b", channel_id="a")
+    assert (await api.get(f"/retention?channel_id=a&channel_type={GROUP}"))["policy"]["count"] == 1
+    assert await read_hint(api, "/retention/set", "future", GROUP) == ""
+    for channel_id, kind in CHATS:
+        assert await read_hint(api, "/retention/set", channel_id, kind) == ""
+        if "@" in channel_id:
+            assert "no group" in await api.refused("/retention/set", {"channel_id": channel_id, "channel_type": GROUP})
+
+
+async def test_removing_moderators_of_a_missing_group_gets_a_hint(api: Api) -> None:
+    assert "the channel of type 10" in await read_hint(api, "/channel/moderator_remove", "a", GROUP, uids=["b"])
 
 
 async def test_a_policy_can_precede_its_channel_and_can_always_be_removed(api: Api) -> None:

@@ -107,7 +107,9 @@ class RetentionPreview:
 
     async def _head_pages(self, query: KeptQuery) -> AsyncIterator[tuple[int, list[tuple[ChannelId, Head]]]]:
         if query.channel_id:
-            channel = await resolve_operator_channel(self._slots, query.channel_id, query.channel_type)
+            channel = await resolve_operator_channel(
+                self._slots, query.channel_id, query.channel_type, is_type_named=True
+            )
             head = await self._full_scan.read_head(channel)
             if head is not None:
                 yield self._slots.chat_of(channel)[0], [(channel, head)]

@@ -68,19 +68,22 @@ def parse_operator_channel(channel_id: str, channel_type: int) -> ChannelId:
     return channel
 
 
-async def resolve_operator_channel(slots: Slots, channel_id: str, channel_type: int) -> ChannelId:
+async def resolve_operator_channel(
+    slots: Slots, channel_id: str, channel_type: int, *, is_type_named: bool = False
+) -> ChannelId:
     """Parse a channel as `parse_operator_channel` does, and check it with `refuse_mistaken_channel`."""
     channel = parse_operator_channel(channel_id, channel_type)
-    refuse_mistaken_channel(await slots.read(channel.id), channel)
+    refuse_mistaken_channel(await slots.read(channel.id), channel, is_type_named=is_type_named)
     return channel
 
 
-def refuse_mistaken_channel(state: State, channel: ChannelId) -> None:
+def refuse_mistaken_channel(state: State, channel: ChannelId, *, is_type_named: bool = False) -> None:
     """Refuse a channel that does not exist if the caller has evidently forgotten its type or its second uid.
 
     Only the type of a group can be unintended, because it is the default of commands, SDKs and the console.
+    is_type_named: the request has `channel_type`, so it may mean a future group with the id of another chat.
     """
-    if channel.type == GROUP:
+    if channel.type == GROUP and (not is_type_named or "@" in channel.id):
         check_real_type(state, channel)
     elif channel.type == PERSON and not all(split_pair(channel.id)):
         refuse_if(not is_in_use(state, channel), _LACKS_UID)

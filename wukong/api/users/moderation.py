@@ -177,10 +177,11 @@ class Moderation:
         for_moderators=True,
         for_back_ends=True,
     )
-    async def list_restrictions(self, query: RestrictedQuery) -> AsyncIterator[RestrictionShape]:
+    async def list_restrictions(self, query: RestrictedQuery, request: web.Request) -> AsyncIterator[RestrictionShape]:
         """List banned and muted users, with the reason and end time."""
         if query.channel_id:
-            rows = self._muted_in(parse_operator_channel(query.channel_id, query.channel_type))
+            named = parse_operator_channel(query.channel_id, query.channel_type)
+            rows = self._muted_in(named, is_type_named="channel_type" in request.query)
         else:
             rows = self._all_restricted(query.uid)
         async for uid, kind, term, channel in rows:
@@ -189,7 +190,7 @@ class Moderation:
                 where = (channel.id, channel.type) if channel is not None else ("", 0)
                 yield RestrictionShape(uid, kind, since, until, term.why, term.by, *where)
 
-    async def _muted_in(self, channel: ChannelId) -> AsyncIterator[RestrictionRow]:
+    async def _muted_in(self, channel: ChannelId, *, is_type_named: bool) -> AsyncIterator[RestrictionRow]:
         part, pace, start = channel_part(channel), TimeSlice(), ""
         await self._slots.catch_up([channel.id])
         while page := muted_page(self._slots.local_state(channel.id), part, start=start, limit=PAGE_LIMIT):
@@ -198,7 +199,7 @@ class Moderation:
             start = next_uid(page[-1][0])
             await pace.yield_if_expired()
         if not start:
-            refuse_mistaken_channel(self._slots.local_state(channel.id), channel)
+            refuse_mistaken_channel(self._slots.local_state(channel.id), channel, is_type_named=is_type_named)
 
     async def _all_restricted(self, uid: str) -> AsyncIterator[RestrictionRow]:
         if uid:

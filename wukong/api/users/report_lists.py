@@ -9,9 +9,10 @@ from dataclasses import dataclass, field
 from typing import Annotated, Final
 
 import msgspec
+from aiohttp import web
 from msgspec import UNSET, UnsetType
 
-from wukong.api.data.channel_names import resolve_operator_channel
+from wukong.api.data.channel_names import parse_operator_channel, resolve_operator_channel
 from wukong.api.data.slots import Slots
 from wukong.api.http.body import Int64, Uint8
 from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
@@ -147,7 +148,7 @@ class ReportLists:
         for_moderators=True,
         for_back_ends=True,
     )
-    async def list_messages(self, query: ReportedQuery) -> ReportCounts:
+    async def list_messages(self, query: ReportedQuery, request: web.Request) -> ReportCounts:
         """List the messages that have open reports, with their report counts.
 
         Later pages may use the order from the time of the first page.
@@ -156,6 +157,7 @@ class ReportLists:
         refuse_if(
             not 0 <= query.per_channel <= PER_CHANNEL_LIMIT_COUNT, f"per_channel must be 1 to {PER_CHANNEL_LIMIT_COUNT}"
         )
+        await self._check_channel(query, request)
         after = _parse_cursor(query.cursor) if query.cursor else None
         ranking = self._rankings.get(_filters(query))
         if ranking is not None and after is not None and ranking.can_continue(after):
@@ -168,6 +170,11 @@ class ReportLists:
         if page.next:
             self._keep_ranking(_filters(query), ranking)
         return page
+
+    async def _check_channel(self, query: ReportedQuery | ReportsQuery, request: web.Request) -> None:
+        if query.channel_id:
+            is_named = "channel_type" in request.query
+            await resolve_operator_channel(self._slots, query.channel_id, query.channel_type, is_type_named=is_named)
 
     async def _rank(self, query: ReportedQuery, after: Position | None) -> _Ranking:
         """Count all messages that a query selects, and sort those after a position."""
@@ -221,9 +228,7 @@ class ReportLists:
 
     async def _read_messages(self, query: ReportedQuery, totals: Counter[ChannelId]) -> AsyncIterator[Ranked]:
         """Yield the reported messages that a query selects, and count all of each channel in `totals`."""
-        within = b""
-        if query.channel_id:
-            within = channel_part(await resolve_operator_channel(self._slots, query.channel_id, query.channel_type))
+        within = channel_part(parse_operator_channel(query.channel_id, query.channel_type)) if query.channel_id else b""
         kept: list[Ranked] = []
         async for _, found in self._slots.scan_pages(reported_messages, _ROWS_PER_READ, within=within):
             for channel, seq, count in found:
@@ -247,13 +252,14 @@ class ReportLists:
         for_moderators=True,
         for_back_ends=True,
     )
-    async def list_reports(self, query: ReportsQuery) -> AsyncIterator[ComplaintShape]:
+    async def list_reports(self, query: ReportsQuery, request: web.Request) -> AsyncIterator[ComplaintShape]:
         """List open reports, grouped by message."""
         refuse_if(query.limit < 0, "limit must not be negative")
         refuse_if(query.message_seq < 0, "message_seq must not be negative")
         refuse_if(
             query.message_seq > 0 and not query.channel_id, "message_seq can only be used together with channel_id"
         )
+        await self._check_channel(query, request)
         room_bytes, count, previous = REPORTED_PAYLOADS_LIMIT_BYTES, 0, None
         async with aclosing(self._read_reports(query)) as found:
             async for position, report in found:
@@ -270,8 +276,7 @@ class ReportLists:
         """Yield the reports that a query selects, each with its slot and its key within the selection."""
         slots, within, pace = range(self._slots.slot_count), b"", TimeSlice()
         if query.channel_id:
-            channel = await resolve_operator_channel(self._slots, query.channel_id, query.channel_type)
-            slot, part = self._slots.chat_of(channel)
+            slot, part = self._slots.chat_of(parse_operator_channel(query.channel_id, query.channel_type))
             slots, within = range(slot, slot + 1), part + (seq_part(query.message_seq) if query.message_seq else b"")
         first_slot, last_key = _parse_cursor(query.cursor) if query.cursor else (0, b"")
         await self._slots.read_all()

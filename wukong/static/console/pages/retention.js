@@ -132,8 +132,18 @@ function Kept({ policies, more, kept, complete, isAdmin, changed }) {
     <//>`;
 }
 
+/** The form preselects a group, and limits for a missing group would not protect another chat with the same id. */
+async function refuseMissingGroup({ channel_id, channel_type }) {
+  if (channel_type !== GROUP) return;
+  const { data } = await get("/cluster/channels", { channel_id });
+  // Type 1 with a single uid is a user's own record.
+  const types = data.map((each) => each.channel_type).filter((type) => type !== PERSON);
+  if (types.length && !types.includes(GROUP)) throw new Error(t("There is no channel {id} of type {type}.", { id: channel_id, type: typeName(GROUP) }));
+}
+
 function Channel({ place, isAdmin, changed }) {
   const data = useData(async () => {
+    await refuseMissingGroup(place);
     const [standing, { kept }] = await Promise.all([get("/retention", place), get("/retention/kept", place)]);
     return { ...standing, ...kept[0] };
   });
