@@ -618,3 +618,11 @@ async def test_retention_does_not_take_a_visitors_chat_for_a_group(page: Page, a
     for place in ("id=guest-7&type=10", "id=future-group&type=2"):
         await open_page(page, f"retention?{place}")
         await expect(page.get_by_text("Deleted so far")).to_be_visible()
+
+
+async def test_the_open_login_page_says_that_a_pasted_link_has_expired(node: ServerProcess, browser: Browser) -> None:
+    async with visiting(browser) as visit:
+        await visit.page.goto(f"http://{node.settings['manager']['addr']}/web/")
+        await expect(visit.page.get_by_label("Manager token")).to_be_visible()
+        await visit.page.evaluate("() => { location.hash = '#login=expired' }")
+        await expect(visit.page.get_by_role("alert")).to_contain_text("has expired")

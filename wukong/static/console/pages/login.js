@@ -5,9 +5,11 @@ import { Field, Form } from "../ui.js";
 
 export function Login({ session, onLogin, tools }) {
   const [byName, setByName] = useState(false);
-  const [error, setError] = useState(session.fault ?? "");
+  const [error, setError] = useState("");
   const place = useRef(null);
   useEffect(() => place.current.querySelector("input").focus(), [byName]);
+  // A link that is pasted into this tab fails while the page is open.
+  useEffect(() => setError(session.fault ?? ""), [session.fault]);
   const login = async (values) => {
     setError("");
     try {
