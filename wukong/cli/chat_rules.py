@@ -7,7 +7,7 @@ import msgspec
 import typer
 
 from wukong.cli.common.command import FailoverClient, api_command
-from wukong.cli.common.options import ChannelTypeOption
+from wukong.cli.common.options import OMITTED_TYPE, ChannelTypeOption
 from wukong.cli.common.output import Result, warn_of_joined_uids
 from wukong.util.printable import printable
 
@@ -67,6 +67,8 @@ async def moderators(
         await admin.add_moderators(channel, kind, add)
     if remove:
         await admin.remove_moderators(channel, kind, remove)
+    if not add:
+        await _check_omitted_type(admin, channel, kind)
     uids = await admin.moderators(channel, kind)
     return Result(uids, "\n".join(map(printable, uids)) or f"channel {printable(channel)} has no moderators")
 
@@ -121,8 +123,16 @@ async def rules(
     changes |= {name: _parse_time_limit(name, text) for name, text in limits.items() if text is not None}
     if changes:
         await admin.set_rules(channel, kind, **changes)
+    else:
+        await _check_omitted_type(admin, channel, kind)
     found = await admin.rules(channel, kind)
     return Result(found, "\n".join(f"{name}: {_NO_LIMIT if each is None else each}" for name, each in found.items()))
+
+
+async def _check_omitted_type(admin: FailoverClient, channel: str, kind: int) -> None:
+    """Without --type, fail if the id belongs to another kind of chat. The server checks a read only without a type."""
+    if kind is OMITTED_TYPE:
+        await admin.call("GET", "/channel/rules", query={"channel_id": channel})
 
 
 def _parse_time_limit(name: str, text: str) -> int | None:
@@ -153,5 +163,7 @@ async def data(
         except msgspec.DecodeError as error:
             raise ValueError(f"the channel data is not valid JSON: {error}") from None
         await admin.call("POST", "/channel/data", body={**named, "data": new})
+    else:
+        await _check_omitted_type(admin, channel, kind)
     found = (await admin.ask(RawData, "GET", "/channel/data", query=named)).data
     return Result(found, printable(msgspec.json.format(bytes(found), indent=0).decode()))

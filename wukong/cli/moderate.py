@@ -190,6 +190,8 @@ async def list_(admin: FailoverClient, where: ChannelOption = None, kind: Channe
     Example: wukong moderate list
     """
     found = await admin.restricted(where or "", kind)
+    if where and not found:
+        await warn_if_channel_missing(admin, where, kind)
     return Result(found, "\n".join(map(_restriction_line, found)) or "none")
 
 
