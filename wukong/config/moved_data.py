@@ -16,10 +16,11 @@ def moved_data_warnings(config: Config, environ: Mapping[str, str]) -> list[str]
         return []
     key = "rootDir" if config.data_dir == config.root_dir / "data" else "dataDir"
     parts = config.data_dir.absolute().parts
-    for base in (config.file.absolute().parent, Path.cwd()):
+    # Relative paths, because the current directory may have been deleted.
+    for base in (config.file.parent, Path()):
         for start in range(1, len(parts)):
-            found = base.joinpath(*parts[start:])
-            if os.path.exists(found / "node.json"):
+            if os.path.exists(base.joinpath(*parts[start:], "node.json")):
+                found = base.joinpath(*parts[start:]).absolute()
                 return [
                     f"{key}: the server starts empty in {config.data_dir.absolute()}, although {found} contains data. "
                     f"To use that data, set {key} to {found.parent if key == 'rootDir' else found} in {config.file}, "
