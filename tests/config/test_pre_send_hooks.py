@@ -105,3 +105,10 @@ def test_errors_name_the_line_and_a_correct_form(text: str, line: int, message: 
 def test_invalid_json_in_a_variable_is_an_error() -> None:
     with pytest.raises(ConfigError, match=r"WK_WUKONG_BEFORESEND.*is not valid YAML or JSON; use the form \[\{url"):
         without_file(WK_WUKONG_BEFORESEND='[{"url": "http://a/"')
+
+
+@pytest.mark.parametrize("separator", [" ", ",", ", "])
+def test_a_variable_can_list_several_urls(separator: str) -> None:
+    urls = ["http://a/hook?types=1,2", "https://b/hook"]
+    config, _ = load("", WK_WUKONG_BEFORESEND=separator.join(urls))
+    assert [hook.url for hook in config.wukong.pre_send_hooks] == urls

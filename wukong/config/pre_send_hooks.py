@@ -1,5 +1,6 @@
 """Parser of `wukong.beforeSend`, the list of pre-send hooks. It is the only key whose value has keys of its own."""
 
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
@@ -30,7 +31,7 @@ class PreSendHookConfig(NamedTuple):
 
 
 _FIELDS: Final[dict[str, tuple[str, ValueType[Any]]]] = {  # any: each has its own type
-    "url": ("url", values.url),
+    "url": ("url", values.backend_url),
     "plugin": ("plugin", values.text),
     "timeout": ("timeout_ms", values.duration(10, MINUTE_MS)),
     "onFailure": ("on_failure", values.choice("store", "refuse")),
@@ -62,7 +63,8 @@ def _expand_item(item: object) -> Iterator[object]:
     if not isinstance(item, str):
         yield item
         return
-    result: object = item.split()
+    # A comma can also be part of a URL.
+    result: object = re.sub(r",\s*(?=https?://)", " ", item).split()
     if item.lstrip().startswith(("[", "{")):
         try:
             result = read_yaml(item).tree

@@ -53,9 +53,9 @@ def accepted_secrets(secret: str, old: tuple[str, ...]) -> tuple[str, ...]:
 
 @dataclass(frozen=True)
 class WssConfig:
-    cert_file: str = declare_key("certFile", values.text, "", reloadable=True)
+    cert_file: str = declare_key("certFile", values.pem_file, "", reloadable=True)
     """PEM file with the certificate chain. If you renew the certificate, the server uses the new one within seconds."""
-    key_file: str = declare_key("keyFile", values.text, "", reloadable=True)
+    key_file: str = declare_key("keyFile", values.pem_file, "", reloadable=True)
     """PEM file with the private key."""
 
 
@@ -74,7 +74,7 @@ class ExternalConfig:
     ws_addr: str = declare_key("wsAddr", values.client_address("ws", "wss"), "", derived=True)
     """URL that WebSocket clients connect to: `ws://host:port`, or the `wss://` URL of your proxy."""
     wss_addr: str = declare_key("wssAddr", values.client_address("wss"), "", derived=True)
-    """URL that WebSocket clients connect to with TLS, in the form `wss://host:port`. It applies if `wssAddr` is set."""
+    """URL that WebSocket clients connect to with TLS, in the form `wss://host:port`."""
     api_url: str = declare_key("apiUrl", values.url, "", derived=True)
     """Public URL of the HTTP API, in the form `http://host:port`."""
     is_ip_detected: bool = False
@@ -116,7 +116,7 @@ class DemoConfig:
 
 @dataclass(frozen=True)
 class WebhookConfig:
-    http_addr: str = declare_key("httpAddr", values.url, "")
+    http_addr: str = declare_key("httpAddr", values.backend_url, "")
     """URL that receives the [events](webhooks.md)."""
     grpc_addr: str = declare_key("grpcAddr", values.grpc_target, "")
     """Address (`host:port`) of a gRPC server that receives the events instead of `webhook.httpAddr`. Requires `pip
@@ -139,13 +139,13 @@ class WebhookConfig:
 
 @dataclass(frozen=True)
 class AgentConfig:
-    webhook_http_addr: str = declare_key("webhook.httpAddr", values.url, "")
+    webhook_http_addr: str = declare_key("webhook.httpAddr", values.tolerant(values.backend_url), "")
     """URL that receives `msg.notify` for agent channels (type 11)."""
 
 
 @dataclass(frozen=True)
 class DatasourceConfig:
-    addr: str = declare_key("addr", values.url, "")
+    addr: str = declare_key("addr", values.tolerant(values.backend_url), "")
     """URL from which the server fetches a list of system accounts, in addition to the accounts added through the API.
     The response is limited to 256 KiB."""
 
@@ -286,7 +286,7 @@ class PluginConfig:
     `ROOTDIR/plugins`, or under `/tmp` if that path is too long or contains uppercase letters."""
     timeout_ms: int = declare_key("timeout", values.duration(10, MINUTE_MS), SECOND_MS)
     """How long the server waits for a plugin to check a message."""
-    install: tuple[str, ...] = declare_key("install", values.names, ())
+    install: tuple[str, ...] = declare_key("install", values.urls, ())
     """URLs of [plugins](plugins.md), each followed by `#sha256=HASH`. The server downloads the plugins that aren't
     installed yet."""
 

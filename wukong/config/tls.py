@@ -8,6 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, NamedTuple, NoReturn
 
+from wukong.config.values import is_pem
 from wukong.errors import ConfigError
 
 _FILE_LIMIT_BYTES: Final = 1 << 20
@@ -98,6 +99,8 @@ def _refuse_pass_phrase() -> NoReturn:
 
 
 def _check_pem_file(key_path: str, name: str, kind: bytes) -> list[str]:
+    if is_pem(name):
+        return [f"{key_path}: is the content of a PEM file; save it as a file, and set the path of that file"]
     try:
         with Path(name).open("rb") as file:
             content = file.read(_FILE_LIMIT_BYTES)

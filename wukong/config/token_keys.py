@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, Union
 
+from wukong.config.values import is_pem
+
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ec import EllipticCurvePublicKey
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
@@ -34,7 +36,7 @@ def load_token_keys(secrets: Iterable[str], files: Iterable[str]) -> tuple[list[
     """Load the keys that verify login tokens from secrets and PEM files. Returns them, and errors for unusable ones."""
     keys, errors = [], []
     for secret in secrets:
-        if "-----BEGIN " in secret:
+        if is_pem(secret):
             errors.append(
                 "wukong.tokenSecret: must not be a PEM key, which may be public; set wukong.tokenPublicKey to the "
                 "path of the key file instead"
@@ -46,6 +48,11 @@ def load_token_keys(secrets: Iterable[str], files: Iterable[str]) -> tuple[list[
             # HMAC pads keys with zeros itself. PyJWT warns of each token whose key is shorter than its hash.
             keys.append(TokenKey(_HMAC_ALGORITHMS, secret.encode().ljust(_LONGEST_HASH_BYTES, b"\0")))
     for name in files:
+        if is_pem(name):
+            errors.append(
+                "wukong.tokenPublicKey: is the content of a PEM file; save it as a file, and set the path of that file"
+            )
+            continue
         try:
             keys.append(_read_public_key(name))
         except OSError as error:
