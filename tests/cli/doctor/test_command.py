@@ -1,3 +1,4 @@
+import tarfile
 from pathlib import Path
 
 import pytest
@@ -50,3 +51,12 @@ def test_result_and_advice_are_separate_lines() -> None:
         "        -> free some",
     ]
     assert _lines_of(CheckResult("disk", "ok", "fine")).plain == "ok      disk: fine"
+
+
+def test_the_password_in_the_url_of_an_api_is_masked(node: ServerProcess, wukong: RunWukong, tmp_path: Path) -> None:
+    bundle = tmp_path / "bundle.tar.gz"
+    result = wukong("doctor", "--api", node.http_url.replace("://", "://ann:HIDDEN@"), "--bundle", bundle)
+    with tarfile.open(bundle) as archive:
+        content = b"".join(archive.extractfile(each).read() for each in archive)
+    assert "://***@" in result.stdout
+    assert "HIDDEN" not in result.stdout + content.decode()

@@ -41,6 +41,7 @@ def test_short_secret_is_replaced_only_as_a_word() -> None:
         "Authorization: Bearer HIDDEN",
         "GET http://user:HIDDEN@host/path",
         "got eyJhbGciOi.eyJHIDDEN.HIDDEN from u",
+        "console: http://127.0.0.1:5300/web/#login=HI-DDEN (single-use link, valid for 10 minutes)",
         'api_key="HI\\"DDEN HIDDEN"',
     ],
 )
@@ -51,3 +52,12 @@ def test_log_lines_with_unknown_secrets(line: str) -> None:
 def test_log_line_without_secrets_is_unchanged() -> None:
     line = "2026-11-25 01:39:29,303 INFO wukong: ready: api http://127.0.0.1:47001, tcp 127.0.0.1:47002"
     assert Redactor({"secret-value"}).redact_log(line) == line
+
+
+def test_a_short_value_in_a_query_does_not_mask_numbers() -> None:
+    redactor = Redactor(environment_secrets({"WK_WEBHOOK_HTTPADDR": "http://h/?v=1&key=abcdef"}))
+    assert redactor.redact("node 1 at 127.0.0.1, abcdef") == "node 1 at 127.0.0.1, ***"
+
+
+def test_a_url_that_cannot_be_parsed_is_masked_as_a_whole() -> None:
+    assert environment_secrets({"WK_WEBHOOK_HTTPADDR": "http://u:pass[@h/"}) == {"http://u:pass[@h/"}

@@ -23,6 +23,8 @@ _LOOKS_SECRET: Final = (
     (re.compile(r"(?i)\b(bearer\s+)\S+"), rf"\1{MASK}"),
     # the addresses with which a file is downloaded or uploaded, as a proxy logs them
     (re.compile(rf"{ID_PATTERN}[^\s\"']*|(?<=/upload/){TOKEN_PATTERN}"), MASK),
+    # the console's login link, which a server without managerToken logs at its start
+    (re.compile(r"(#login=)[\w-]+"), rf"\1{MASK}"),
     # token=..., "password": "..."
     (
         re.compile(
@@ -48,7 +50,7 @@ def environment_secrets(environ: Mapping[str, str]) -> set[str]:
     secrets = {value for name, value in environ.items() if secret_names.match(name) and value}
     for name, value in environ.items():
         if name.startswith("WK_") and "://" in value:
-            secrets |= _secrets_in(value)
+            secrets |= url_secrets(value)
         elif name in ("WK_AUTH_USERS", "WK_AUTH_MODERATORS"):
             secrets |= {part.split(":")[1] for part in value.split() if ":" in part}
     return secrets
@@ -62,10 +64,17 @@ def _secrets_in(value: object) -> set[str]:
     if isinstance(value, tuple):
         return set().union(*map(_secrets_in, value))
     text = str(value)
-    if "://" not in text:
-        return {text}
-    parts = urlsplit(text)
-    query_values = (value for _, value in parse_qsl(parts.query))
+    return url_secrets(text) if "://" in text else {text}
+
+
+def url_secrets(url: str) -> set[str]:
+    """Return the parts of a URL that may be secret: its user information and its query."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return {url}
+    # Masking a short value, as in ?v=1, would also mask that number in addresses and metrics.
+    query_values = (value for _, value in parse_qsl(parts.query) if len(value) >= SHORT_CHARS)
     return {parts.password or "", parts.netloc.rpartition("@")[0], parts.query, *query_values} - {""}
 
 
