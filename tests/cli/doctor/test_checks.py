@@ -12,6 +12,7 @@ import msgspec
 import pytest
 
 from tests.cli.cluster.fake_clusters import healthy_cluster
+from tests.support.ports import free_port
 from wukong.cli.doctor import datadir, disk, machine, ports
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult
 from wukong.cli.doctor.checks import peer_addresses, run_checks
@@ -77,6 +78,12 @@ def test_directory_that_cannot_be_created(tmp_path: Path) -> None:
     assert levels(datadir.check_permissions(tmp_path / "a" / "b")) == [OK]
     results = datadir.check_permissions(Path("/proc/nothing/data"))
     assert results[0].level == (OK if os.access("/proc", os.W_OK | os.X_OK) else ERROR)
+
+
+def test_the_data_directory_may_be_a_symbolic_link(tmp_path: Path) -> None:
+    (tmp_path / "disk").mkdir(mode=0o700)
+    (tmp_path / "data").symlink_to(tmp_path / "disk")
+    assert levels(datadir.check_permissions(tmp_path / "data")) == [OK]
 
 
 def write_node(path: Path, **facts: object) -> None:
@@ -208,3 +215,14 @@ async def test_skipped_checks_are_reported(tmp_path: Path) -> None:
     seen = await run_checks(None, {"WK_DATADIR": str(tmp_path / "data"), "WK_MANAGER_ON": "false"}, [], "")
     assert any(each.check == "api" and "no server is running" in each.text for each in seen.results)
     assert seen.reports == []
+
+
+def test_the_cluster_port_is_checked_only_if_the_server_listens_on_it(tmp_path: Path) -> None:
+    def keys(host: str, **settings: str) -> list[str]:
+        loaded = config(tmp_path, WK_CLUSTER_ADDR=f"{host}:{free_port()}", **settings)
+        return [listener.key for listener in ports.configured_listeners(loaded)]
+
+    secret = {"WK_CLUSTER_SECRET": "s" * 16}
+    front = {"WK_CLUSTER_ROLE": "proxy", "WK_CLUSTER_SEED": "1@127.0.0.1:1", "WK_MANAGER_ON": "true"}
+    assert keys("127.0.0.1") == keys("0.0.0.0", **secret) == ["cluster.addr"]
+    assert keys("0.0.0.0") == keys("0.0.0.0", **secret, **front) == []

@@ -175,3 +175,8 @@ async def test_a_connected_node_is_not_reported_as_stopped_because_its_name_is_u
 def test_clock_offset_from_a_date_header() -> None:
     assert cluster._ahead_s("Wed, 25 Nov 2026 00:00:10 GMT", 1795564800.5) == pytest.approx(10)
     assert cluster._ahead_s("", 0) is None
+
+
+def test_a_healthy_node_that_withholds_the_status_leaves_the_cluster_unchecked() -> None:
+    results = cluster.evaluate_reports([NodeReport("http://a", bodies={"/health": b"{}"})], Identity(), 0)
+    assert [(each.check, each.level) for each in results] == [("api", OK), ("cluster", NOTE)]

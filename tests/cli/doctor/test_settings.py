@@ -6,10 +6,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.certificates import write_certificate
+from wukong.app.start_guard import record_site
 from wukong.cli.doctor import settings
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING
 from wukong.config import Address, Config
 from wukong.config.keys import WssConfig
+from wukong.store.datadir import DataDir
 
 
 async def test_expiring_certificate_and_readable_key(tmp_path: Path) -> None:
@@ -134,3 +136,20 @@ async def test_served_certificate_differs_from_the_file(tmp_path: Path) -> None:
     server.close()
     (result, *_) = await settings.check_tls(config, is_running=True)
     assert "presents no certificate" in result.text
+
+
+def test_the_data_of_a_moved_checkout_is_named(tmp_path: Path) -> None:
+    DataDir(tmp_path / "wukongdata" / "data", node_id=1001, slot_count=16).close()
+    (file := tmp_path / "wk.yaml").write_text(f"rootDir: {tmp_path}/old/wukongdata\n")
+    _, results = settings.read_config(file, {})
+    assert [each.level for each in results if f"set rootDir to {tmp_path}/wukongdata" in each.text] == [WARNING]
+
+
+def test_a_public_cluster_that_has_lost_its_manager_token_is_named(tmp_path: Path) -> None:
+    environ = {"WK_DATADIR": str(tmp_path / "data"), "WK_TOKENAUTHON": "true", "WK_CLUSTER_SECRET": "s" * 16}
+    environ["WK_CLUSTER_INITNODES"] = "1001@a:1 1002@b:1"
+    config, _ = settings.read_config(None, {**environ, "WK_MANAGERTOKEN": "token"})
+    directory = DataDir(config.data_dir, node_id=1001, slot_count=16)
+    record_site(config, directory)
+    directory.close()
+    assert [each.level for each in settings.read_config(None, environ)[1] if "public site" in each.text] == [WARNING]

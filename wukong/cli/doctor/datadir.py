@@ -76,7 +76,8 @@ def check_permissions(directory: Path) -> list[CheckResult]:
 def _entries(directory: Path) -> Iterator[FileEntry]:
     for path in (directory, *islice(directory.rglob("*"), ENTRIES_LIMIT)):
         try:
-            status = path.lstat()
+            # The directory itself may be a symbolic link, for example to another disk.
+            status = path.stat() if path == directory else path.lstat()
         except OSError:
             continue  # a running server deletes files
         yield FileEntry(path, status.st_uid, stat.S_IMODE(status.st_mode), stat.S_ISDIR(status.st_mode))

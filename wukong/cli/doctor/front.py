@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from wukong.cli.doctor import cluster, peers, ports
+from wukong.cli.doctor import cluster, peers, ports, settings
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult
 from wukong.cluster.links.handshake import FRONT, secrets_of_front
 from wukong.cluster.probe import query_peer
@@ -27,8 +27,9 @@ async def check_front(config: Config, token: str) -> list[CheckResult]:
         advice = "check that node, cluster.seed and cluster.secret"
         return [CheckResult(CHECK, ERROR, f"the front does not serve clients: {report.unhealthy_reason}", advice)]
     if not report.connect_error:
-        return [CheckResult(CHECK, OK, "the front serves clients")]
+        return [CheckResult(CHECK, OK, "the front serves clients"), *await settings.check_tls(config, is_running=True)]
     results = [CheckResult(CHECK, NOTE, "no front is running with this configuration"), *ports.check_ports(config, 0)]
+    results += await settings.check_tls(config, is_running=False)
     secrets = secrets_of_front(config.cluster.secrets)
     for seed in config.cluster.seeds:
         peer_report = await query_peer(config.cluster.node_id, seed.node_id, seed.host, seed.port, secrets, FRONT)

@@ -11,6 +11,7 @@ from wukong.util.process import bind_sockets
 
 CHECK: Final = "ports"
 CONNECT_TIMEOUT_S: Final = 2.0
+_FRONT_KEYS: Final = ("httpAddr", "addr", "wsAddr", "wssAddr")
 
 
 class Listener(NamedTuple):
@@ -24,8 +25,17 @@ class Listener(NamedTuple):
 
 def configured_listeners(config: Config) -> list[Listener]:
     """Return the listeners whose ports `doctor` and `config check` test: all except those on port 0."""
-    addresses = config.listeners().items()
-    return [Listener(key, address, not config.is_listener_optional(key)) for key, address in addresses if address.port]
+    addresses, cluster = config.listeners(), config.cluster
+    if cluster.is_front:
+        addresses = {key: address for key, address in addresses.items() if key in _FRONT_KEYS}
+    elif cluster.secret or cluster.addr.is_loopback:
+        # Even a single node then listens for nodes and fronts.
+        addresses["cluster.addr"] = cluster.addr
+    return [
+        Listener(key, address, not config.is_listener_optional(key))
+        for key, address in addresses.items()
+        if address.port
+    ]
 
 
 def check_ports(config: Config, pid: int) -> list[CheckResult]:
