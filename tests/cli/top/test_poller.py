@@ -138,3 +138,24 @@ async def test_status_with_most_connected_nodes_is_used(apis: list[FakeMetricsAp
         await poller.poll()
         assert poller.status is not None
         assert all(each.connected for each in poller.status.nodes)
+
+
+async def test_a_removed_node_leaves_the_screen(apis: list[FakeMetricsApi]) -> None:
+    async with Poller([apis[0].url], "") as poller:
+        await poller.poll()
+        apis[2].is_up = False
+        for api in apis:
+            api.status = msgspec.structs.replace(api.status, nodes=api.status.nodes[:2])
+        await poller.poll()
+        rows, events = await poller.poll()
+    assert ([row.node for row in rows], events) == ([1001, 1002], ["node 1003 left the cluster"])
+
+
+async def test_a_starting_node_does_not_hide_the_nodes_that_are_down(apis: list[FakeMetricsApi]) -> None:
+    async with Poller([apis[0].url], "") as poller:
+        await poller.poll()
+        apis[1].is_up = apis[2].is_up = False
+        apis[0].status = ClusterStatus("", 1001, [node_status(1001, state="unknown")], [], awaits="other nodes")
+        await poller.poll()
+        rows, _ = await poller.poll()
+    assert [row.state for row in rows] == ["ok", "down", "down"]

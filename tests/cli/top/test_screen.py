@@ -90,3 +90,7 @@ def test_all_rows_are_printed_without_a_screen() -> None:
         console.print(render(make_view(row(1001), events=40), 100))
     assert "event 0" in captured.get()
     assert "1001" in captured.get()
+
+
+def test_a_terminal_that_is_narrower_than_a_column_shows_a_screen() -> None:
+    assert lines(make_view(row(1001)), 3, 24)

@@ -65,8 +65,19 @@ class Poller:
         new_rows = build_rows(sample, self._sample, self._node_ids)
         new_events = detect_events(sample, self._sample, new_rows, self._rows)
         self._sample, self._rows = sample, new_rows
+        await self._forget_former_nodes()
         self._discover()
         return new_rows, new_events
+
+    async def _forget_former_nodes(self) -> None:
+        """Stop polling the discovered URLs that the cluster no longer lists, because their nodes have left or moved."""
+        # A node that is starting lists no members.
+        if self.status is None or not (members := self.status.members()):
+            return
+        listed = {node.api_url.rstrip("/") for node in members}
+        for url in self._sample.errors.keys() - listed - set(self._initial_urls):
+            del self._node_ids[url]
+            await self._admins.pop(url).close()
 
     def _discover(self) -> None:
         known_ids = set(self._node_ids.values())

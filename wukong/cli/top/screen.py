@@ -95,7 +95,7 @@ def _node_table(rows: Sequence[Row], width: int) -> Table:
     for name, cell in _COLUMNS.items():
         cells = [cell(row) for row in rows]
         width -= max([len(name) + 1, *(text.cell_len for text in cells)])
-        if width < 0:
+        if width < 0 and columns:
             break
         columns[name] = cells
         width -= 1  # the gap
