@@ -116,7 +116,7 @@ class DemoConfig:
 
 @dataclass(frozen=True)
 class WebhookConfig:
-    http_addr: str = declare_key("httpAddr", values.backend_url, "")
+    http_addr: str = declare_key("httpAddr", values.url, "")
     """URL that receives the [events](webhooks.md)."""
     grpc_addr: str = declare_key("grpcAddr", values.grpc_target, "")
     """Address (`host:port`) of a gRPC server that receives the events instead of `webhook.httpAddr`. Requires `pip
