@@ -129,6 +129,11 @@ class PeerDirectory:
         if self.own_info.join != on:
             self._announce(join=on)
 
+    def set_requires_tokens(self, on: bool) -> None:
+        """Set the flag in this node's info that keeps empty trial nodes from joining."""
+        if self.own_info.requires_tokens != on:
+            self._announce(requires_tokens=on)
+
     def attach_router(self, router: MessageRouter) -> None:
         """Pass messages and connections of other nodes to the router from now on. Call it when the Raft log runs."""
         self._router = router
