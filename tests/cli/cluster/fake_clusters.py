@@ -65,11 +65,10 @@ class FakeCluster(FakeServer):
         self.unavailable_count = 0
         self.changes: list[tuple[str, dict[str, Any]]] = []
         self.status_requests_count = 0
-        self.status_requested = threading.Event()
+        self.change_requested = threading.Event()
 
     def _send_status(self, request: Request) -> Answer:
         self.status_requests_count += 1
-        self.status_requested.set()
         if self.unavailable_count:
             self.unavailable_count -= 1
             return 503, {"msg": "electing", "status": 503}
@@ -80,6 +79,7 @@ class FakeCluster(FakeServer):
 
     def _record_change(self, request: Request) -> Answer:
         self.changes.append((request.path.removeprefix("/cluster/"), request.body))
+        self.change_requested.set()
         return (400, {"msg": self.refusal, "status": 400}) if self.refusal else (200, {"status": 200})
 
 
