@@ -28,6 +28,7 @@ def step(name):
 
 if "venv" in sys.argv:
     os.makedirs(".venv/bin")
+    Path(".venv/pyvenv.cfg").touch()
     shutil.copy(sys.argv[0], ".venv/bin/python")
     step("venv")
     Path(".venv/bin/activate").touch()
@@ -102,6 +103,14 @@ def test_an_interrupted_update_is_repaired_although_an_earlier_run_has_finished(
     (project / missing).unlink()
     install(project, "runtime")
     assert (project / missing).exists()
+
+
+def test_an_environment_of_conda_is_used_instead_of_deleted(project: Path) -> None:
+    for folder in ("bin", "conda-meta"):
+        (project / ".venv" / folder).mkdir(parents=True)
+    shutil.copy(project / "python", project / ".venv/bin/python")
+    install(project, "runtime")
+    assert (project / ".venv/conda-meta").exists() and (project / ".venv/bin/wukong").exists()
 
 
 def test_a_script_says_that_it_waits_for_the_installation_of_another(project: Path) -> None:
