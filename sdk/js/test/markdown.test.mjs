@@ -129,6 +129,15 @@ test("prices and the variables of a shell are no formulas", () => {
   });
 });
 
+test("no formula begins in a bare address, but one may follow it", () => {
+  const link = (address) => `<a href="${address}">${address}</a>`;
+  check({
+    "https://a.example/b?$large$/c": link("https://a.example/b?$large$/c"),
+    "https://a.example/b?$top=5 for 5$": `${link("https://a.example/b?$top=5")} for 5$`,
+    "https://a.example，$*a*$": `${link("https://a.example")}，$*a*$`,
+  });
+});
+
 test("a mention keeps its place in any block, and its name is never syntax", () => {
   const text = "> - **@_a_** `@_a_` \0" + "0\0\n```\n@_a_";
   const mentions = [...text.matchAll(/@/g)].map(({ index }) => ({ uid: "ann", offset: index, length: 4 }));

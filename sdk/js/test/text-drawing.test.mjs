@@ -31,6 +31,25 @@ test("only a safe link has an address, which opens apart from the page, and a pi
   assert.deepEqual([links[2].props.target, links[2].props.rel], ["_blank", "noopener noreferrer"]);
 });
 
+test("a link without a text shows its host if its address is shortened", () => {
+  const host = `bank.example.${"a.".repeat(100)}evil.example`;
+  assert.ok(toText(draw(`[](https://${host})`, /^a$/)[0]).endsWith(` (${host})`));
+});
+
+test("a host that is too long is never parsed, because its Punycode takes quadratic time", ({ mock }) => {
+  const host = "中".repeat(900);
+  const canParse = mock.method(URL, "canParse");
+  const links = draw(`http://${host} <http:${host}> [a](ht&#9;tp:/&#9;/ann@${host}/)`, /^a$/);
+  assert.deepEqual([canParse.mock.callCount(), links.filter((link) => link.props.href)], [0, []]);
+  assert.ok(draw(`https://${"a".repeat(300)}@a.example/${host}`, /^a$/)[0].props.href);
+});
+
+test("references repeat a long address only up to the limit of syntax", () => {
+  const drawReferences = (path) => draw(`[a]: https://a.example/${path}\n\n${"[a] ".repeat(100)}`, /^a$/, { limitCount: 1000 });
+  assert.equal(drawReferences("a".repeat(100)).length, 100);
+  assert.equal(drawReferences("a".repeat(4000)).length, 5);
+});
+
 test("headings begin below the chat's name, and skip no level", () => {
   const tags = draw("### a\n# b\n#### c\n## d\n### e\n#### f\n##### g\n#", /^h\d/).map((node) => node.tag);
   assert.deepEqual(tags, ["h3", "h3", "h4", "h4", "h5", "h6", "h6"]);

@@ -98,14 +98,13 @@ class TextDrawing {
   }
 
   #drawLink(address: string, parts: readonly Part[]): VNode {
-    const text = toPlainText(parts);
-    const label = text.trim() ? this.drawAll(parts) : [toLine(address)];
-    const link = checkLink(address, text.trim() ? text : address);
+    const label = toPlainText(parts).trim() ? parts : [toLine(address)];
+    const link = checkLink(address, toPlainText(label));
     // A link that is still being written has the same element, so that a selection in it stays.
     return h(
       "a",
       link ? { href: this.#toTarget(link.href), ...EXTERNAL_LINK } : {},
-      h("bdi", {}, ...label),
+      h("bdi", {}, ...this.drawAll(label)),
       link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`),
     );
   }

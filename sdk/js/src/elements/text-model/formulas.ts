@@ -7,6 +7,8 @@ const MANY = `{0,${FORMULA_LIMIT_CHARS}}?`;
 const LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60\0])${MANY}`;
 /** The opener, which has two characters, is alone on its line. */
 const LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60\0])${MANY}`;
+/** A link's target or a bare address, such as "](/items?$top=5". It only matches so that no formula begins in it. */
+const ADDRESS = String.raw`\]\([^\s)]*|https?://[\w#$%&+./:=?@~-]*`;
 
 /** orEnd: "|$" lets the end of the text stand for a closer. */
 function createPattern(orEnd: "" | "|$"): RegExp {
@@ -20,7 +22,7 @@ function createPattern(orEnd: "" | "|$"): RegExp {
     String.raw`(?<!\w)\$(?![\s)）])${LINE}(?<!\s)\$(?!\w)`,
     ...(orEnd ? [String.raw`(?<!\w)\$(?![\s)）\d])${LINE}$`] : []),
   ];
-  return new RegExp(String.raw`(?<target>\]\([^\s)]*)|(?<!\\)(?:${forms.join("|")})`, "g");
+  return new RegExp(String.raw`(?<address>${ADDRESS})|(?<!\\)(?:${forms.join("|")})`, "g");
 }
 
 const WHOLE = createPattern("");
@@ -29,7 +31,6 @@ const WHOLE_OR_OPEN = createPattern("|$");
 /** isUnfinished: more text may follow, so a formula may still lack its closer. */
 export function findFormulas(text: string, isUnfinished: boolean): Span[] {
   const found = text.matchAll(isUnfinished ? WHOLE_OR_OPEN : WHOLE);
-  // The target of a link, such as "](/items?$top=5", only matches so that no formula begins in it.
-  const formulas = [...found].filter(({ groups }) => !groups?.target);
+  const formulas = [...found].filter(({ groups }) => !groups?.address);
   return formulas.map(({ 0: written, index }) => ({ offset: index, length: written.length }));
 }

@@ -8,6 +8,8 @@ import type { Placeholders } from "./placeholders.js";
 
 /** Finding the end of a bare address takes as long as this many other signs. */
 const ADDRESS_COST_COUNT = 5;
+/** A reference costs one sign for this much of its address, because a short text can repeat a long address many times. */
+const REFERENCED_CHARS_PER_SIGN = 20;
 const OPEN_BRACKETS_LIMIT_COUNT = 8;
 /** An unfinished text shows as a link for at most this length after a "[", which may also be just a bracket. */
 const PENDING_LABEL_LIMIT_CHARS = 200;
@@ -145,9 +147,9 @@ class InlineParser {
     if (!bracket || bracket.isSpent) {
       return undefined;
     }
-    const { definitions, placeholders } = this.#shared;
+    const { placeholders } = this.#shared;
     const target =
-      readTarget(this.#text, [bracket.offset, offset], placeholders, (label) => definitions?.use(label)) ??
+      readTarget(this.#text, [bracket.offset, offset], placeholders, (label) => this.#useDefinition(label)) ??
       this.#readPendingTarget(bracket);
     if (!target) {
       return undefined;
@@ -158,6 +160,12 @@ class InlineParser {
       outer.isSpent ||= !bracket.isImage && !outer.isImage;
     }
     return { kind: "link", address: placeholders.restore(target.address), parts };
+  }
+
+  #useDefinition(label: string): string | undefined {
+    const address = this.#shared.definitions?.use(label);
+    this.#shared.signsLeftCount -= Math.floor((address?.length ?? 0) / REFERENCED_CHARS_PER_SIGN);
+    return address;
   }
 
   /** Half of an address would lead elsewhere, so the link has none yet. */

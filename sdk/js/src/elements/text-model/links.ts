@@ -14,6 +14,8 @@ const CANDIDATE = new RegExp(
   `https?://[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}·・–\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
   "iuy",
 );
+/** Its group is the host with the user and the port. URL parsers ignore tabs and line breaks. */
+const AUTHORITY = /:[\s/\\]*([^/\\?#]*)/;
 const LAST_CHARACTER = /[\p{L}\p{N}\p{M}\udc00-\udfff_/#=&%+~)\]-]/u;
 /** A second address, unless it is a value in the first. */
 const NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\//i;
@@ -33,7 +35,13 @@ export function readAddress(text: string, offset: number): string {
     return "";
   }
   const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(single), isInSentence));
-  return address.length <= ADDRESS_LIMIT_CHARS && URL.canParse(address) ? address : "";
+  return address.length <= ADDRESS_LIMIT_CHARS && isUrl(address) ? address : "";
+}
+
+/** A long host is rejected before parsing, because its conversion to Punycode takes quadratic time. */
+function isUrl(address: string): boolean {
+  const host = AUTHORITY.exec(address)?.[1]?.split("@").at(-1) ?? "";
+  return host.length <= HOST_LIMIT_CHARS && URL.canParse(address);
 }
 
 /** A bracket belongs to an address such as /wiki/Go_(game) only together with its partner. */
@@ -88,7 +96,7 @@ export function findAddresses(text: string): Span[] {
 
 /** Returns where a link leads, or nothing if it is unsafe or relative. host: to show beside a text that hides it. */
 export function checkLink(address: string, text: string): { href: string; host: string | undefined } | undefined {
-  const url = URL.canParse(address) ? new URL(address) : undefined;
+  const url = isUrl(address) ? new URL(address) : undefined;
   const host = url?.protocol === "mailto:" ? url.pathname : url?.host;
   if (!url || !SAFE_PROTOCOLS.includes(url.protocol) || !host || host.length > HOST_LIMIT_CHARS) {
     return undefined;
