@@ -166,3 +166,13 @@ async def test_a_video_has_its_cover_first_and_a_notice_if_only_its_sound_plays(
     await button(inbox, "Play a.wav").click()
     await expect(inbox.locator(".load-failure span")).to_have_text("This browser cannot open it.")
     await expect(inbox.locator("a.file")).to_contain_text("a.wav")
+
+
+async def test_the_viewer_shows_the_chosen_picture_on_a_page_with_css_zoom(site: Site) -> None:
+    await site.post(site.ben, *[await upload_photo(site, f"{number}.png", 400, 300) for number in range(5)])
+    inbox = await site.visit(site.ann)
+    await inbox.evaluate("() => { document.body.style.zoom = 0.8 }")
+    await button(inbox, "4.png").click()
+    await expect(inbox.get_by_role("dialog", name="4.png").locator(".viewed .sheet")).to_be_in_viewport()
+    await inbox.locator(".slides").evaluate("(slides) => slides.scrollTo(slides.clientWidth * 3, 0)")
+    await expect(inbox.get_by_role("dialog", name="3.png").locator(".viewed .sheet")).to_be_in_viewport()

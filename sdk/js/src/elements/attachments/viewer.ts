@@ -18,6 +18,11 @@ interface Slide {
   picture: Picture;
 }
 
+/** Returns the width of a slide in the unit of `scrollLeft`. A bounding box has another unit on a page with CSS `zoom`. */
+function measureSlide(slides: HTMLElement): number {
+  return slides.scrollWidth / slides.childElementCount;
+}
+
 export class Viewer {
   #context: Context;
   #chat: Chat;
@@ -179,7 +184,7 @@ export class Viewer {
     const slides = slide.parentElement as HTMLElement;
     if (this.#scrolledIndex !== this.#index) {
       this.#scrolledIndex = this.#index;
-      slides.scrollLeft = this.#index * slides.getBoundingClientRect().width;
+      slides.scrollLeft = this.#index * measureSlide(slides);
     }
     if (this.#isOpening || !dialog.querySelector(":is(.viewed, button, a):focus")) {
       slide.focus({ preventScroll: true });
@@ -193,7 +198,7 @@ export class Viewer {
 
   #onScroll = ({ target }: Event): void => {
     const slides = target as HTMLElement;
-    const index = Math.round(slides.scrollLeft / slides.getBoundingClientRect().width);
+    const index = Math.round(slides.scrollLeft / measureSlide(slides));
     if (this.isOpen && this.#slides[index] && index !== this.#scrolledIndex) {
       this.#scrolledIndex = index;
       this.#step(index - this.#index);
