@@ -11,7 +11,7 @@ type ToProperty<Name> = Name extends `${infer First}-${infer Rest}` ? `${First}$
 type OrText<Value> = Value extends number ? Value | `${Value}` : Value;
 type Optional<Values> = { [Name in keyof Values]?: Values[Name] | null | undefined };
 
-/** React's own types have `lang`. */
+/** The names of the elements' attributes without `lang`, which React's own types have. */
 type AttributeName = Exclude<(typeof ATTRIBUTES)[number], "lang">;
 type Attributes = { [Name in AttributeName]: OrText<WukongChatElement[ToProperty<Name>]> } & { class: string };
 type Properties = Pick<WukongChatElement, (typeof PROPERTIES)[number]>;

@@ -8,7 +8,7 @@ const OPTIONAL_IDS: Record<string, string[]> = {
   "/message/explain": ["client_msg_no"],
   "/cluster/messages": ["message_id"],
 };
-/** These fields can contain any JSON. */
+/** The names of the fields that can contain any JSON. */
 export const APP_DATA = ["payload", "data", "body"];
 
 /**
@@ -62,7 +62,7 @@ export function checkParameterIds(route: Route, parameters: object): void {
   }
 }
 
-/** The id classes of database drivers write themselves as strings. */
+/** Returns a value as JSON would write it. The id classes of database drivers write themselves as strings. */
 export function toJsonValue(value: { toJSON?(): unknown } | null | undefined): unknown {
   return typeof value?.toJSON === "function" ? value.toJSON() : value;
 }

@@ -12,7 +12,7 @@ const SOFT_REFUSALS: Record<number, string> = {
 /** An entry of the table that scripts/generate-js-client writes. */
 export interface Route {
   method: string;
-  /** With `{name}` for parameters. */
+  /** The endpoint's path, with `{name}` for parameters. */
   path: string;
   hasBody?: boolean;
   canRepeat?: boolean;

@@ -18,7 +18,7 @@ const OWN_CHECK = { "User-Agent": "wukong" };
 
 export interface HttpRequest {
   method: string;
-  /** With the query. */
+  /** The path of the URL, with its query. */
   path: string;
   body: string | null;
   /** The server applies the request only once, or it changes nothing. */

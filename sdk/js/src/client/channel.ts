@@ -3,7 +3,7 @@
 export const PERSON = 1;
 export const GROUP = 2;
 export const AGENT = 11;
-/** Live rooms have no entry in the list of chats. */
+/** The channel types of live rooms, which have no entry in the list of chats. */
 export const LIVE_TYPES = [8, 9];
 
 export const SYSTEM_UID = "____system";

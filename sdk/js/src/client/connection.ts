@@ -21,7 +21,7 @@ const BANNED = "banned";
 const STALLED_LOGIN_MS = 5_000;
 
 export interface Login {
-  /** With several addresses, each attempt takes the next one. */
+  /** The server's WebSocket URL. With several URLs, each attempt takes the next one. */
   url: string | readonly string[];
   uid: string;
   token?: string | undefined;

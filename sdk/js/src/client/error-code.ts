@@ -56,7 +56,7 @@ export type ClientErrorCode =
   | "upload_failed"
   | "user_changed";
 
-/** The server's calls and your back end have further codes, and later versions may add some. */
+/** The code of any error. The server's calls and your backend have further codes, and later versions may add some. */
 export type ErrorCode = ClientErrorCode | (string & {});
 
 /** Returns the code of any error that the client shows, emits or rejects with. Unlike its text, a code never changes. */

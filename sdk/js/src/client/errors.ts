@@ -20,9 +20,9 @@ export const REASONS: Record<number, string> = {
 
 /** A message or a login that was refused. */
 export class Refused extends Error {
-  /** A key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
+  /** The reason code, which is a key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
   readonly code: number;
-  /** Of a file that is too large for the server: its size after any preparation, and the server's limit. */
+  /** The size of a file that is too large for the server, after any preparation, and the server's limit. */
   declare readonly sizes?: { readonly fileBytes: number; readonly limitBytes: number } | undefined;
 
   constructor(code: number, text?: string) {
@@ -41,7 +41,7 @@ export function giveUp(code: ClientErrorCode, text: string = code): Refused {
 export class BackendError extends Error {
   override name = "BackendError";
   readonly status: number | undefined;
-  /** Such as "version_conflict" or "not_author". */
+  /** The error code, such as "version_conflict" or "not_author". */
   readonly code: string | undefined;
   /** With status 503: a search has found nothing so far, and older messages aren't searchable yet. */
   declare readonly incomplete?: boolean | undefined;
@@ -73,7 +73,7 @@ export function createCallError(text: string, status: number, details: ErrorDeta
 export class ActionFailed extends Error {
   override name = "ActionFailed";
   readonly action: {
-    /** "send", or the name of the call, such as "react". */
+    /** The name of the action: "send", or that of the call, such as "react". */
     readonly name: string;
     readonly channelId: string;
     readonly channelType: number;
@@ -82,7 +82,7 @@ export class ActionFailed extends Error {
     readonly content: unknown;
   };
 
-  /** cause: a Refused or a BackendError. */
+  /** `cause` is the error with which the action has failed: a Refused or a BackendError. */
   constructor(action: ActionFailed["action"], cause: Error) {
     super(`${action.name} has failed: ${cause.message}`);
     this.action = action;

@@ -5,17 +5,21 @@ import { dispatch, Target } from "./event-target.js";
 import type { Message } from "./message.js";
 import { runSoon } from "./util.js";
 
-/** "waiting": the connection is lost or the login failed, and the client tries again. "stopped": only `start` connects. */
+/**
+ * The state of the connection.
+ *
+ * "waiting": the connection is lost or the login failed, and the client tries again. "stopped": only `start` connects.
+ */
 export type State = "connecting" | "connected" | "waiting" | "stopped";
 
 export interface Events {
   state: {
     state: State;
-    /** For developers. */
+    /** The reason for the state, as a text for developers. */
     reason: string;
-    /** Set if the client has stopped by itself: "logged_out", "user_changed", or the code of `error`. */
+    /** The reason why the client has stopped by itself: "logged_out", "user_changed", or the code of `error`. */
     code?: ErrorCode;
-    /** Set if a refused login has stopped the client. Its `status` is 401 if the login has expired. */
+    /** The error of a rejected login that has stopped the client. Its `status` is 401 if the login has expired. */
     error?: Error & { status?: number | undefined };
   };
   /** A message that this client did not send. With chats: each once, and in the order of its channel. */

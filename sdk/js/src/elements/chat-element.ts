@@ -6,7 +6,7 @@ import { getStyleSheets } from "./styles/sheet.js";
 import { View } from "./view.js";
 
 export const ATTRIBUTES = ["channel", "channel-type", "lang", "markdown", "features"] as const;
-/** Those that apps set. */
+/** The properties of the element that apps set. */
 export const PROPERTIES = [
   "client",
   "channel",
@@ -20,7 +20,7 @@ export const PROPERTIES = [
   "features",
 ] as const;
 
-/** A server that renders a page has no HTMLElement. */
+/** The element's base class. A server that renders a page has no HTMLElement. */
 const Base: typeof HTMLElement = globalThis.HTMLElement ?? Object;
 
 /** Shows one chat of a client. */
@@ -44,7 +44,7 @@ export class WukongChatElement extends Base {
   #choice: Pick<Chat, "id" | "type"> | null | undefined;
   #isDue = false;
 
-  /** The element neither starts nor stops it. */
+  /** The client whose chats the element shows. The element neither starts nor stops it. */
   get client(): WukongClient | null | undefined {
     return this.#client;
   }
@@ -75,7 +75,7 @@ export class WukongChatElement extends Base {
     }
   }
 
-  /** 1 for a chat of two, which is the default, and 2 for a group. */
+  /** The type of the chat to open: 1 for a one-to-one chat, which is the default, and 2 for a group. */
   get channelType(): number {
     return Number(this.getAttribute("channel-type")) || PERSON;
   }
@@ -143,7 +143,7 @@ export class WukongChatElement extends Base {
     this.#updateSoon();
   }
 
-  /** Whose texts are Markdown: those of "bots", or "all". By default none. */
+  /** The messages that are rendered as Markdown: those of "bots", or "all". By default none. */
   get markdown(): MarkdownScope | null {
     const scope = this.getAttribute("markdown");
     return scope === "bots" || scope === "all" ? scope : null;

@@ -45,7 +45,7 @@ interface FileSystemManager {
   getFileInfo?: (options: { filePath: string } & Callbacks<{ size: number }>) => void;
 }
 
-/** `wx` and `uni` fit. */
+/** The API of a mini program's platform, such as `wx` or `uni`. */
 export interface MiniProgramApi {
   connectSocket: (options: { url: string } & Callbacks) => SocketTask;
   request: (options: RequestOptions & { dataType: "其他"; timeout: number } & Callbacks<Answer>) => {
@@ -55,7 +55,7 @@ export interface MiniProgramApi {
     abort: () => void;
     onProgressUpdate: (listener: (event: { progress: number }) => void) => void;
   };
-  /** uni-app has it only in mini programs. */
+  /** Returns the file system. uni-app has this function only in mini programs. */
   getFileSystemManager?: (() => FileSystemManager) | undefined;
   getStorageInfo: (options: Callbacks<{ keys: string[] }>) => void;
   getStorage: (options: { key: string } & Callbacks<{ data: unknown }>) => void;

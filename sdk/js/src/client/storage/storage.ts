@@ -1,13 +1,13 @@
 /** What the option `storage` accepts. */
 
-/** Texts by key. React Native's AsyncStorage fits, and "wukong-im-client/indexeddb" has one for browsers. */
+/** A storage of texts by key. React Native's AsyncStorage fits, and "wukong-im-client/indexeddb" has one for browsers. */
 export interface ClientStorage {
   getAllKeys(): Promise<readonly string[]>;
   getItem(key: string): Promise<string | null | undefined>;
   setItem(key: string, value: string): Promise<unknown>;
-  /** Also removes a blob. */
+  /** Removes the text or the blob with this key. */
   removeItem(key: string): Promise<unknown>;
-  /** With these two, files that wait for their upload survive a reload. `getAllKeys` also lists their keys. */
+  /** With `getBlob` and `setBlob`, files that wait for their upload survive a reload. `getAllKeys` also lists their keys. */
   getBlob?(key: string): Promise<Blob | null | undefined>;
   setBlob?(key: string, blob: Blob): Promise<unknown>;
 }
