@@ -1274,6 +1274,7 @@ var CANDIDATE = new RegExp(
   `https?://[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}\xB7\u30FB\u2013\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
   "iuy"
 );
+var AUTHORITY = /:[\s/\\]*([^/\\?#]*)/;
 var LAST_CHARACTER = /[\p{L}\p{N}\p{M}\udc00-\udfff_/#=&%+~)\]-]/u;
 var NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\//i;
 var CHANGE_OF_SCRIPT = new RegExp(`(?<=[a-z\\d])${UNSPACED_LETTER.source}`, "iu");
@@ -1288,7 +1289,11 @@ function readAddress(text, offset) {
     return "";
   }
   const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(single), isInSentence));
-  return address.length <= ADDRESS_LIMIT_CHARS && URL.canParse(address) ? address : "";
+  return address.length <= ADDRESS_LIMIT_CHARS && isUrl(address) ? address : "";
+}
+function isUrl(address) {
+  const host = AUTHORITY.exec(address)?.[1]?.split("@").at(-1) ?? "";
+  return host.length <= HOST_LIMIT_CHARS && URL.canParse(address);
 }
 function cutAtUnpairedBracket(address) {
   const opened = [];
@@ -1331,7 +1336,7 @@ function findAddresses(text) {
   return spans;
 }
 function checkLink(address, text) {
-  const url = URL.canParse(address) ? new URL(address) : void 0;
+  const url = isUrl(address) ? new URL(address) : void 0;
   const host = url?.protocol === "mailto:" ? url.pathname : url?.host;
   if (!url || !SAFE_PROTOCOLS.includes(url.protocol) || !host || host.length > HOST_LIMIT_CHARS) {
     return void 0;
@@ -2525,6 +2530,7 @@ function joinWords(parts) {
 
 // src/elements/text-model/inlines.ts
 var ADDRESS_COST_COUNT = 5;
+var REFERENCED_CHARS_PER_SIGN = 20;
 var OPEN_BRACKETS_LIMIT_COUNT = 8;
 var PENDING_LABEL_LIMIT_CHARS = 200;
 var SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|[hH][tT][tT][pP][sS]?://`, "g");
@@ -2631,8 +2637,8 @@ var InlineParser = class {
     if (!bracket || bracket.isSpent) {
       return void 0;
     }
-    const { definitions, placeholders } = this.#shared;
-    const target = readTarget(this.#text, [bracket.offset, offset], placeholders, (label) => definitions?.use(label)) ?? this.#readPendingTarget(bracket);
+    const { placeholders } = this.#shared;
+    const target = readTarget(this.#text, [bracket.offset, offset], placeholders, (label) => this.#useDefinition(label)) ?? this.#readPendingTarget(bracket);
     if (!target) {
       return void 0;
     }
@@ -2642,6 +2648,11 @@ var InlineParser = class {
       outer.isSpent ||= !bracket.isImage && !outer.isImage;
     }
     return { kind: "link", address: placeholders.restore(target.address), parts };
+  }
+  #useDefinition(label) {
+    const address = this.#shared.definitions?.use(label);
+    this.#shared.signsLeftCount -= Math.floor((address?.length ?? 0) / REFERENCED_CHARS_PER_SIGN);
+    return address;
   }
   /** Half of an address would lead elsewhere, so the link has none yet. */
   #readPendingTarget(bracket) {
@@ -2695,6 +2706,7 @@ var FORMULA_LIMIT_CHARS = 2e3;
 var MANY2 = `{0,${FORMULA_LIMIT_CHARS}}?`;
 var LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60\0])${MANY2}`;
 var LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60\0])${MANY2}`;
+var ADDRESS2 = String.raw`\]\([^\s)]*|https?://[\w#$%&+./:=?@~-]*`;
 function createPattern(orEnd) {
   const forms = [
     // An unfinished text may end in the first half of this closer.
@@ -2706,13 +2718,13 @@ function createPattern(orEnd) {
     String.raw`(?<!\w)\$(?![\s)）])${LINE}(?<!\s)\$(?!\w)`,
     ...orEnd ? [String.raw`(?<!\w)\$(?![\s)）\d])${LINE}$`] : []
   ];
-  return new RegExp(String.raw`(?<target>\]\([^\s)]*)|(?<!\\)(?:${forms.join("|")})`, "g");
+  return new RegExp(String.raw`(?<address>${ADDRESS2})|(?<!\\)(?:${forms.join("|")})`, "g");
 }
 var WHOLE = createPattern("");
 var WHOLE_OR_OPEN = createPattern("|$");
 function findFormulas(text, isUnfinished) {
   const found = text.matchAll(isUnfinished ? WHOLE_OR_OPEN : WHOLE);
-  const formulas = [...found].filter(({ groups }) => !groups?.target);
+  const formulas = [...found].filter(({ groups }) => !groups?.address);
   return formulas.map(({ 0: written, index }) => ({ offset: index, length: written.length }));
 }
 
@@ -6393,6 +6405,9 @@ var Zoom = class {
 var KEY_FACTORS = { "+": 1.5, "=": 1.5, "-": 1 / 1.5, 0: 0 };
 var KEY_STEPS2 = { ArrowLeft: -1, ArrowRight: 1 };
 var UNKNOWN_SIZE = { width: 800, height: 600 };
+function measureSlide(slides) {
+  return slides.scrollWidth / slides.childElementCount;
+}
 var Viewer = class {
   #context;
   #chat;
@@ -6539,7 +6554,7 @@ var Viewer = class {
     const slides = slide.parentElement;
     if (this.#scrolledIndex !== this.#index) {
       this.#scrolledIndex = this.#index;
-      slides.scrollLeft = this.#index * slides.getBoundingClientRect().width;
+      slides.scrollLeft = this.#index * measureSlide(slides);
     }
     if (this.#isOpening || !dialog.querySelector(":is(.viewed, button, a):focus")) {
       slide.focus({ preventScroll: true });
@@ -6551,7 +6566,7 @@ var Viewer = class {
   }
   #onScroll = ({ target }) => {
     const slides = target;
-    const index = Math.round(slides.scrollLeft / slides.getBoundingClientRect().width);
+    const index = Math.round(slides.scrollLeft / measureSlide(slides));
     if (this.isOpen && this.#slides[index] && index !== this.#scrolledIndex) {
       this.#scrolledIndex = index;
       this.#step(index - this.#index);
@@ -7280,13 +7295,12 @@ var TextDrawing = class {
     }
   }
   #drawLink(address, parts) {
-    const text = toPlainText(parts);
-    const label = text.trim() ? this.drawAll(parts) : [toLine(address)];
-    const link = checkLink(address, text.trim() ? text : address);
+    const label = toPlainText(parts).trim() ? parts : [toLine(address)];
+    const link = checkLink(address, toPlainText(label));
     return h(
       "a",
       link ? { href: this.#toTarget(link.href), ...EXTERNAL_LINK } : {},
-      h("bdi", {}, ...label),
+      h("bdi", {}, ...this.drawAll(label)),
       link?.host && h("bdi.host", { dir: "ltr" }, ` (${link.host})`)
     );
   }
@@ -8612,7 +8626,7 @@ var WukongChatElement = class extends Base {
    */
   #choice;
   #isDue = false;
-  /** The element neither starts nor stops it. */
+  /** The client whose chats the element shows. The element neither starts nor stops it. */
   get client() {
     return this.#client;
   }
@@ -8638,7 +8652,7 @@ var WukongChatElement = class extends Base {
       this.attributeChangedCallback("channel");
     }
   }
-  /** 1 for a chat of two, which is the default, and 2 for a group. */
+  /** The type of the chat to open: 1 for a one-to-one chat, which is the default, and 2 for a group. */
   get channelType() {
     return Number(this.getAttribute("channel-type")) || PERSON;
   }
@@ -8693,7 +8707,7 @@ var WukongChatElement = class extends Base {
     this.#renderMessage = renderer;
     this.#updateSoon();
   }
-  /** Whose texts are Markdown: those of "bots", or "all". By default none. */
+  /** The messages that are rendered as Markdown: those of "bots", or "all". By default none. */
   get markdown() {
     const scope = this.getAttribute("markdown");
     return scope === "bots" || scope === "all" ? scope : null;

@@ -10,11 +10,11 @@ export interface HandlerOptions<R> extends BackendOptions {
     onError?(error: unknown): void;
 }
 export interface Handler<R> {
-    /** For node:http and Express. */
+    /** Handles a request of node:http or Express. */
     (request: R, response: NodeResponse): Promise<void>;
-    /** For Fastify. */
+    /** Handles a request of Fastify. */
     (request: R, reply: FastifyReply): Promise<void>;
-    /** For frameworks with the Request and Response of fetch. With Koa's context, it sets the answer there. */
+    /** Handles a Request of fetch, and resolves to its Response. With Koa's context, it sets the response there. */
     (request: R): Promise<Response>;
 }
 /** Serves the calls of WukongClient below any path, and the client itself as wukong-client.js and wukong-media.js. */

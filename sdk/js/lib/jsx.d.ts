@@ -12,7 +12,7 @@ type OrText<Value> = Value extends number ? Value | `${Value}` : Value;
 type Optional<Values> = {
     [Name in keyof Values]?: Values[Name] | null | undefined;
 };
-/** React's own types have `lang`. */
+/** The names of the elements' attributes without `lang`, which React's own types have. */
 type AttributeName = Exclude<(typeof ATTRIBUTES)[number], "lang">;
 type Attributes = {
     [Name in AttributeName]: OrText<WukongChatElement[ToProperty<Name>]>;

@@ -44,9 +44,9 @@ declare const OPEN_FIELDS: {
 };
 /** A chat in the list. It stays the same object until that chat changes. */
 export interface ChatRow extends Pick<Chat, "id" | "type" | "profile" | keyof typeof ROW_FIELDS> {
-    /** Unique in the list. */
+    /** The row's key, which is unique in the list. */
     readonly key: string;
-    /** For actions, such as `chat.send`. It is always the same object, so render the other fields instead of its own. */
+    /** The chat, for actions such as `chat.send`. It is always the same object, so render the other fields instead of its own. */
     readonly chat: Chat;
     readonly switches: ChatSwitches;
 }

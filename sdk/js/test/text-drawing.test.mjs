@@ -45,7 +45,8 @@ test("a host that is too long is never parsed, because its Punycode takes quadra
 });
 
 test("references repeat a long address only up to the limit of syntax", () => {
-  const drawReferences = (path) => draw(`[a]: https://a.example/${path}\n\n${"[a] ".repeat(100)}`, /^a$/, { limitCount: 1000 });
+  const drawReferences = (path) =>
+    draw(`[a]: https://a.example/${path}\n\n${"[a] ".repeat(100)}`, /^a$/, { limitCount: 1000 });
   assert.equal(drawReferences("a".repeat(100)).length, 100);
   assert.equal(drawReferences("a".repeat(4000)).length, 5);
 });

@@ -13,11 +13,11 @@ export interface ApiErrorDetails {
 export declare class ApiError extends Error {
     /** The HTTP status; 0 without an answer. Refusals that the server sends with HTTP 200 have 403 or 404. */
     readonly status: number;
-    /** Such as "version_conflict", or empty. */
+    /** The error code, such as "version_conflict", or empty. */
     readonly code: string;
     /** The reason code of a refused message or a banned user, or 0. */
     readonly reason: number;
-    /** The server may have made the change. */
+    /** Whether the server may have made the change despite the error. */
     readonly isOutcomeUnknown: boolean;
     /** With the code "daily_limit": the time after which the call is accepted again. */
     readonly retryAfterMs?: number | undefined;

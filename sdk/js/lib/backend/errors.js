@@ -4,11 +4,11 @@
 export class ApiError extends Error {
     /** The HTTP status; 0 without an answer. Refusals that the server sends with HTTP 200 have 403 or 404. */
     status;
-    /** Such as "version_conflict", or empty. */
+    /** The error code, such as "version_conflict", or empty. */
     code;
     /** The reason code of a refused message or a banned user, or 0. */
     reason;
-    /** The server may have made the change. */
+    /** Whether the server may have made the change despite the error. */
     isOutcomeUnknown;
     /** With the code "daily_limit": the time after which the call is accepted again. */
     retryAfterMs;

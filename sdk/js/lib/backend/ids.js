@@ -6,7 +6,7 @@ const OPTIONAL_IDS = {
     "/message/explain": ["client_msg_no"],
     "/cluster/messages": ["message_id"],
 };
-/** These fields can contain any JSON. */
+/** The names of the fields that can contain any JSON. */
 export const APP_DATA = ["payload", "data", "body"];
 /**
  * Throws TypeError for a wrong id in a body, or in the objects of its lists. A body that is a list contains uids.
@@ -58,7 +58,7 @@ export function checkParameterIds(route, parameters) {
         checkText(name, hasText || typeof value === "bigint" || Number.isSafeInteger(value) ? `${value}` : value);
     }
 }
-/** The id classes of database drivers write themselves as strings. */
+/** Returns a value as JSON would write it. The id classes of database drivers write themselves as strings. */
 export function toJsonValue(value) {
     return typeof value?.toJSON === "function" ? value.toJSON() : value;
 }

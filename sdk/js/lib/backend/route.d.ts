@@ -7,7 +7,7 @@ export declare const BANNED = 19;
 /** An entry of the table that scripts/generate-js-client writes. */
 export interface Route {
     method: string;
-    /** With `{name}` for parameters. */
+    /** The endpoint's path, with `{name}` for parameters. */
     path: string;
     hasBody?: boolean;
     canRepeat?: boolean;

@@ -6,21 +6,23 @@ export declare const SYSTEM_UID = "____system";
 export interface Access {
     uid: string;
     /**
+     * The name of the call.
+     *
      * `sync` comes as "conversations". `messages`, `file_urls`, and each chat in a list, in commands and in hits, come
      * as "history". Other calls that return a chat's messages, such as `pins`, and `upload` need both their own name and
      * "history".
      */
     call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages" | "file_urls">;
-    /** Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
+    /** The chat's id. Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
     channelId?: string;
     channelType?: number;
-    /** For edit, recall, react, pin, unpin, report and dismiss. For stop_answer: the question. */
+    /** The message that edit, recall, react, pin, unpin, report or dismiss concerns. For stop_answer, it is the question. */
     message?: MessageShape;
     /** For block and unblock: the other user. */
     blockedUid?: string;
     /** For mute and unmute: the other member. */
     mutedUid?: string;
-    /** For mute: how long it lasts. */
+    /** For mute: the duration of the mute. */
     seconds?: number;
 }
 export interface RuleOptions {

@@ -2,11 +2,11 @@
 /** The calls `session` and `logout`, which the back end answers itself. */
 import type { WukongApi } from "../api.js";
 export interface SessionOptions {
-    /** What clients connect to, such as "wss://im.example.com/ws". Default: the answer of GET /route */
+    /** The URL that clients connect to, such as "wss://im.example.com/ws". Default: the response of GET /route */
     wsUrl?: string | string[] | undefined;
     /** The kind of device of the clients: 0 phone, 1 web, 2 PC. Each has its own tokens and its own logout. Default: 1 */
     deviceFlag?: 0 | 1 | 2 | undefined;
-    /** 2, the default: tabs stay connected side by side, and the user counts as online. 0: not as online. 1: one tab. */
+    /** The device level. With 2, the default, several tabs connect and the user counts as online. 0: not as online. 1: one tab. */
     deviceLevel?: 0 | 1 | 2 | undefined;
     /** The server's `wukong.tokenSecret`. With it, tokens are signed instead of stored, and a logout can't revoke them. */
     tokenSecret?: string | undefined;

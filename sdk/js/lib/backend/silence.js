@@ -4,7 +4,7 @@
 const TICK_MS = 100;
 const PROBE_AFTER_TICKS = 10;
 const LEAVE_AFTER_TICKS = 20;
-/** Next.js can answer a repeated request from its cache, even a POST. Older Cloudflare Workers reject `cache`. */
+/** Options of fetch that bypass the cache of Next.js, which can even answer a POST. Older Cloudflare Workers reject `cache`. */
 export const UNCACHED = { next: { revalidate: 0 } };
 /** While requests wait, it probes a node that sends nothing, and calls `onSilence` if the probe gets no response. */
 export class SilenceDetector {

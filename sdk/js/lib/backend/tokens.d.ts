@@ -6,9 +6,9 @@ export declare const HMAC: {
     hash: string;
 };
 export interface TokenOptions {
-    /** The server ends the connection after this time, and the client requests a new token. Default: 3,600 */
+    /** The token's lifetime. The server then ends the connection, and the client requests a new token. Default: 3,600 */
     lifetimeS?: number | undefined;
-    /** 2, the default: tabs stay connected side by side, and the user counts as online. 0: not as online. 1: one tab. */
+    /** The device level. With 2, the default, several tabs connect and the user counts as online. 0: not as online. 1: one tab. */
     deviceLevel?: 0 | 1 | 2 | undefined;
     /** Only this kind of device can use the token: 0 app, 1 web, 2 PC. Default: all */
     deviceFlag?: number | undefined;

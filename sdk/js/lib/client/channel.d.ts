@@ -3,7 +3,7 @@
 export declare const PERSON = 1;
 export declare const GROUP = 2;
 export declare const AGENT = 11;
-/** Live rooms have no entry in the list of chats. */
+/** The channel types of live rooms, which have no entry in the list of chats. */
 export declare const LIVE_TYPES: number[];
 export declare const SYSTEM_UID = "____system";
 /** The fields that name a chat in a call. */

@@ -10,7 +10,7 @@ import { type Profile } from "./profiles.js";
 export interface ClientOptions extends Options<Chat> {
 }
 export interface SearchPage {
-    /** Up to 20, newest first. Open one with `client.chat(hit.channelId, hit.channelType).jumpTo(hit)`. */
+    /** Up to 20 hits, newest first. Open one with `client.chat(hit.channelId, hit.channelType).jumpTo(hit)`. */
     messages: Message[];
     /** The cursor of the next page; empty after the last one. A page with a cursor can be short or empty. */
     next: string;
@@ -22,13 +22,13 @@ export declare class WukongClient extends Target {
     /** Returns a new `clientMsgNo`. */
     static newNumber(): string;
     get state(): State;
-    /** With a back end, empty before the first login. */
+    /** The user's uid. With a backend, it is empty before the first login. */
     get uid(): string;
     /** The user's chats and those that were opened: pinned ones first, then the most recent. A new array after every change. */
     get chats(): readonly Chat[];
-    /** The first page of the list of chats has come, from the server or from the storage. */
+    /** Whether the first page of the chat list has arrived, from the server or from the storage. */
     get isLoaded(): boolean;
-    /** The list ends before the user's last chat. */
+    /** Whether the user has more chats than the list contains. */
     get hasMoreChats(): boolean;
     /** Makes the list longer by up to 200 chats. */
     loadMoreChats(): Promise<void>;
@@ -38,7 +38,7 @@ export declare class WukongClient extends Target {
     get positions(): Record<string, number>;
     /** Calls the listener now and after every change of a chat, a profile, `state` or `canSendFiles`. Returns a function that ends this. */
     readonly subscribe: (listener: (chats: readonly Chat[]) => void) => (() => void);
-    /** Always the same object for a channel. For a chat of two, the default type, the id is the other user's uid. */
+    /** Returns a channel's chat, always as the same object. For a one-to-one chat, the default type, pass the other user's uid. */
     chat(channelId: string, channelType?: number): Chat;
     /** Returns a user's name and avatar. Until the option `profiles` has provided them, the name is the uid. */
     profile(uid: string): Profile;
@@ -48,7 +48,7 @@ export declare class WukongClient extends Target {
     get canSendFiles(): boolean;
     /** The uids of the users whom this user has blocked, sorted. A new array after every change. */
     get blocked(): readonly string[];
-    /** The server refuses that user's messages in the chat of two, and the client hides them in other chats. */
+    /** Blocks a user. The server rejects their messages in the one-to-one chat, and the client hides them in other chats. */
     block(uid: string): Promise<void>;
     unblock(uid: string): Promise<void>;
     /**

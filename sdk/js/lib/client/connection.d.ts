@@ -2,7 +2,7 @@
 /** The WebSocket to the server: login, reconnects, and the JSON-RPC requests that wait for an answer. */
 export declare const SUCCESS = 1;
 export interface Login {
-    /** With several addresses, each attempt takes the next one. */
+    /** The server's WebSocket URL. With several URLs, each attempt takes the next one. */
     url: string | readonly string[];
     uid: string;
     token?: string | undefined;

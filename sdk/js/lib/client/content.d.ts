@@ -11,29 +11,29 @@ export interface RawContent {
     readonly [field: string]: any;
 }
 export interface FileContent {
-    /** An http or https address, or one relative to the page. Until the message is stored, a local address of the file. */
+    /** The file's URL: http, https, or relative to the page. Until the message is stored, it is a local URL. */
     readonly url: string;
     readonly name: string;
-    /** In bytes; 0 if unknown. */
+    /** The file's size in bytes; 0 if unknown. */
     readonly size: number;
     /** `url` leads to this server's own files, whichever host the sender has named. With the parameter `download`, browsers save it. */
     readonly isStored?: true;
     /** Set while a private file of the server has no key. `url` and `cover` are empty meanwhile. "refused": not for this user. */
     readonly keyState?: "loading" | "refused";
-    /** Such as "video/mp4", or "audio/*" if the format is unknown. Its sender has chosen it. Most pictures have none. */
+    /** The sender's media type, such as "video/mp4", or "audio/*" if the format is unknown. Most pictures have none. */
     readonly mediaType?: string;
     /** The URL of a small preview of a picture or video. It may lead to another site than `url`. */
     readonly cover?: string;
-    /** As `isStored`, for `cover`. */
+    /** Set if `cover` leads to this server's own files, as `isStored` is for `url`. */
     readonly isCoverStored?: true;
-    /** Of a video, in pixels. */
+    /** The width of a video, in pixels. */
     readonly width?: number;
     readonly height?: number;
     /** The length of audio or video, in whole seconds. */
     readonly second?: number;
 }
 export interface ImageContent extends FileContent {
-    /** In pixels; 0 if unknown. */
+    /** The picture's width in pixels; 0 if unknown. */
     readonly width: number;
     readonly height: number;
 }
@@ -50,8 +50,9 @@ export interface Reply extends CheckedContent {
     readonly messageSeq: number;
     readonly fromUid: string;
     /**
+     * The state of the quoted message, which is absent if the reply names no seq.
      * "removed": recalled or erased. "missing": the user cannot see such a message, or has blocked its sender.
-     * Absent if the reply names no seq. "copy": the sender's unchecked words, which only a client without chats has.
+     * "copy": the sender's unchecked words, which only a client without chats has.
      */
     readonly state?: "loading" | "found" | "removed" | "missing" | "copy";
     /** The original has over 8 KiB and is not among the chat's messages, so `text` may be only its beginning. */
@@ -60,7 +61,7 @@ export interface Reply extends CheckedContent {
 export declare function toText(value: unknown): string;
 /** Returns the address if a page can use it in a link without running a script, or else "". */
 export declare function toSafeUrl(value: unknown): string;
-/** localUrl: replaces the address of a file whose message is not stored. */
+/** Returns the parts of a content that are safe to show. localUrl: replaces the URL of a file whose message is not stored. */
 export declare function checkContent(content: RawContent | undefined, localUrl?: string): CheckedContent;
 /** Returns which message a content answers, without the sender's copy of it. */
 export declare function checkReply({ reply }: RawContent): Reply | undefined;

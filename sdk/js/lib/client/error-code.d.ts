@@ -21,7 +21,7 @@ declare const CODES_BY_REASON: {
 };
 /** The codes that the client gives. */
 export type ClientErrorCode = (typeof CODES_BY_REASON)[keyof typeof CODES_BY_REASON] | "chat_changed" | "cover_failed" | "discarded" | "file_lost" | "files_off" | "installation_changed" | "limit_reached" | "logged_out" | "lost" | "may_have_position" | "not_granted" | "offline" | "refused" | "shrink_failed" | "stopped" | "storage_failed" | "store_full" | "too_old" | "unknown" | "upload_failed" | "user_changed";
-/** The server's calls and your back end have further codes, and later versions may add some. */
+/** The code of any error. The server's calls and your backend have further codes, and later versions may add some. */
 export type ErrorCode = ClientErrorCode | (string & {});
 /** Returns the code of any error that the client shows, emits or rejects with. Unlike its text, a code never changes. */
 export declare function errorCode(error: unknown): ErrorCode;

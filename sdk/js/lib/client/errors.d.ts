@@ -3,9 +3,9 @@
 export declare const REASONS: Record<number, string>;
 /** A message or a login that was refused. */
 export declare class Refused extends Error {
-    /** A key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
+    /** The reason code, which is a key of REASONS; 0 if the client has given the message up, for example because it has stopped. */
     readonly code: number;
-    /** Of a file that is too large for the server: its size after any preparation, and the server's limit. */
+    /** The size of a file that is too large for the server, after any preparation, and the server's limit. */
     readonly sizes?: {
         readonly fileBytes: number;
         readonly limitBytes: number;
@@ -16,7 +16,7 @@ export declare class Refused extends Error {
 export declare class BackendError extends Error {
     name: string;
     readonly status: number | undefined;
-    /** Such as "version_conflict" or "not_author". */
+    /** The error code, such as "version_conflict" or "not_author". */
     readonly code: string | undefined;
     /** With status 503: a search has found nothing so far, and older messages aren't searchable yet. */
     readonly incomplete?: boolean | undefined;
@@ -26,7 +26,7 @@ export declare class BackendError extends Error {
 export declare class ActionFailed extends Error {
     name: string;
     readonly action: {
-        /** "send", or the name of the call, such as "react". */
+        /** The name of the action: "send", or that of the call, such as "react". */
         readonly name: string;
         readonly channelId: string;
         readonly channelType: number;
@@ -34,7 +34,7 @@ export declare class ActionFailed extends Error {
         /** What the user wrote in a message or an edit. */
         readonly content: unknown;
     };
-    /** cause: a Refused or a BackendError. */
+    /** `cause` is the error with which the action has failed: a Refused or a BackendError. */
     constructor(action: ActionFailed["action"], cause: Error);
 }
 /** Whether the error has one of these HTTP statuses. The app's functions may throw errors of any class. */

@@ -2,16 +2,20 @@
 /** The events of the client. */
 import type { ErrorCode } from "./error-code.js";
 import type { Message } from "./message.js";
-/** "waiting": the connection is lost or the login failed, and the client tries again. "stopped": only `start` connects. */
+/**
+ * The state of the connection.
+ *
+ * "waiting": the connection is lost or the login failed, and the client tries again. "stopped": only `start` connects.
+ */
 export type State = "connecting" | "connected" | "waiting" | "stopped";
 export interface Events {
     state: {
         state: State;
-        /** For developers. */
+        /** The reason for the state, as a text for developers. */
         reason: string;
-        /** Set if the client has stopped by itself: "logged_out", "user_changed", or the code of `error`. */
+        /** The reason why the client has stopped by itself: "logged_out", "user_changed", or the code of `error`. */
         code?: ErrorCode;
-        /** Set if a refused login has stopped the client. Its `status` is 401 if the login has expired. */
+        /** The error of a rejected login that has stopped the client. Its `status` is 401 if the login has expired. */
         error?: Error & {
             status?: number | undefined;
         };

@@ -6,58 +6,59 @@ import { type CheckedContent, type Reply } from "./content.js";
 export interface Message extends CheckedContent {
     /** Identifies the message in its chat, and stays when it is stored. Use it as the key in lists. */
     readonly key: string;
-    /** Only with the option `keepFailed` does a chat have "failed" messages. */
+    /** The state of sending. A chat has "failed" messages only with the option `keepFailed`. */
     readonly state: "sending" | "sent" | "failed";
-    /** Why it has failed: a Refused, or a BackendError of its upload. */
+    /** The error of a failed message: a Refused, or a BackendError of its upload. */
     readonly error: Error | undefined;
-    /** From 0 to 1 while its file is being uploaded. */
+    /** The progress from 0 to 1 while the message's file is being uploaded. */
     readonly progress: number | undefined;
-    /** Set while the upload of an earlier message of its chat holds it up. */
+    /** Set while this message waits for the upload of an earlier message in its chat. */
     readonly waitsFor?: "upload" | undefined;
-    /** Empty until the message is stored. */
+    /** The server's id of the message; empty until the message is stored. */
     readonly messageId: string;
-    /** Position in its channel; 0 until the message is stored. */
+    /** The message's position in its channel; 0 until the message is stored. */
     readonly messageSeq: number;
     /** The sender's number of the message. */
     readonly clientMsgNo: string;
-    /** In a chat of two, the other user's uid; empty for the system account. */
+    /** The id of the message's chat. In a one-to-one chat, it is the other user's uid, or empty for the system account. */
     readonly channelId: string;
     readonly channelType: number;
     readonly fromUid: string;
-    /** Unix seconds. */
+    /** The time of the message, in unix seconds. */
     readonly timestamp: number;
     /** The payload, unchecked. `text`, `image`, `file` and `reply` are its checked parts. */
     readonly content: any;
     readonly reply: Reply | undefined;
     readonly isSending: boolean;
-    /** It shows the user's edit, recall, reaction or pin, which the server has not confirmed yet. */
+    /** Whether the message shows an edit, recall, reaction or pin of the user that the server has not confirmed yet. */
     readonly isChanging?: boolean;
-    /** A bot's program has written it. Only the server sets this, from log format 12 on. */
+    /** Whether a bot's program has written the message. Only the server sets this, from log format 12 on. */
     readonly isBot?: boolean;
-    /** A bot is still writing it. */
+    /** Whether a bot is still writing the message. */
     readonly isStreaming: boolean;
-    /** Set if its stream has broken off, so that `text` is incomplete: the writer's error, or else "error" or "cancelled". */
+    /** The error of a stream that has broken off, so that `text` is incomplete: the writer's, or else "error" or "cancelled". */
     readonly streamError?: string | undefined;
-    /** A bot's answer was stopped, so `text` is what it had written by then. It has no `streamError`. */
+    /** Whether a bot's answer was stopped. `text` is then what the bot had written so far, and there is no `streamError`. */
     readonly isStopped?: boolean | undefined;
-    /** 0 until the message is edited, recalled or erased. */
+    /** The version of the content, which is 0 until the message is edited, recalled or erased. */
     readonly version: number;
     readonly updatedAtMs?: number;
-    /** Recalled by `revoker`, or erased if that is empty. */
+    /** Whether the message was removed: recalled by `revoker`, or erased if that is empty. */
     readonly isRemoved: boolean;
     readonly revoker: string;
-    /** The back end has locked it: its sender cannot edit or recall it. Unknown while a message was only pushed. */
+    /** Whether the backend has locked the message, so that its sender cannot edit or recall it. Unknown if it was only pushed. */
     readonly isLocked?: boolean;
-    /** Reactions and pins are up to date while the chat has a subscriber. */
+    /** The users' reactions. Reactions and pins are up to date while the chat has a subscriber. */
     readonly reactions: readonly {
         uid: string;
         emoji: string;
     }[];
     readonly isPinned: boolean;
-    /** Users who have read it, and members who have not. Up to date for the user's own messages in an open chat. */
+    /** The number of users who have read the message. It is up to date for the user's own messages in an open chat. */
     readonly readCount: number;
+    /** The number of members who have not read the message. It is up to date whenever `readCount` is. */
     readonly unreadCount?: number;
-    /** Its content is cut short: in `lastMessage` by the option `previewBytes`, and in `pins` if it has over 8 KiB. */
+    /** Whether the content is cut short: in `lastMessage` by the option `previewBytes`, and in `pins` if it has over 8 KiB. */
     readonly isCut?: boolean;
 }
 type RequiredField = "messageId" | "messageSeq" | "clientMsgNo" | "channelId" | "channelType" | "fromUid" | "timestamp";

@@ -5,7 +5,7 @@ import type { Login } from "./connection.js";
 import type { Host, UploadTarget } from "./platform/host.js";
 import type { ProfileLoader } from "./profiles.js";
 import type { ClientStorage, OutboxStorage } from "./storage/storage.js";
-/** The class Chat is a parameter, because chats read the options. */
+/** The options of the client. The class Chat is a parameter, because chats read the options. */
 export interface Options<Chat> {
     /** Without a back end: the server's WebSocket address. With several addresses, each attempt takes the next one. */
     url?: string | readonly string[] | undefined;
@@ -17,11 +17,11 @@ export interface Options<Chat> {
     deviceFlag?: number | undefined;
     /** The URL below which your back end serves the calls of `createHandler`, or a function that makes them. */
     backend?: string | URL | Backend | undefined;
-    /** For requests to that URL, such as Authorization. Cookies of the same origin are sent anyway. */
+    /** The headers for requests to the URL in `backend`, such as Authorization. Cookies of the same origin are sent anyway. */
     headers?: HeaderSource | undefined;
-    /** Called before each connect. Default: the call `session` of the back end */
+    /** Returns the login, and is called before each connect. Default: the call `session` of the backend */
     login?: (() => Login | Promise<Login>) | undefined;
-    /** Failed messages stay in `messages`, for `retry` and `discard`. */
+    /** Whether failed messages stay in `messages`, for `retry` and `discard`. */
     keepFailed?: boolean | undefined;
     /** Keeps what waits to be sent across reloads. An asynchronous one also keeps the chats, for a start without a network. */
     storage?: ClientStorage | OutboxStorage | undefined;
@@ -41,9 +41,9 @@ export interface Options<Chat> {
     quoteCopy?: boolean | undefined;
     /** With a back end: hide the messages from before the user deleted a chat. Without one, they are always hidden. */
     hideDeleted?: boolean | undefined;
-    /** For Node 20, which has none: the class of the package "ws". */
+    /** The WebSocket class. Node 20 has none, so pass that of the package "ws". */
     WebSocket?: (new (url: string) => unknown) | undefined;
-    /** From "wukong-im-client/mini-program": replaces WebSocket, fetch and the events of a page. */
+    /** The adapter from "wukong-im-client/mini-program", which replaces WebSocket, fetch and the events of a page. */
     host?: Host | undefined;
     /** The `positions` of an earlier client: messages after them are delivered. */
     positions?: Readonly<Record<string, number>> | undefined;
@@ -53,11 +53,11 @@ export interface Options<Chat> {
     commands?: boolean | undefined;
     /** The length of the list of chats, up to 20,000, which Infinity stands for. Default: the server's, which is 1,000 */
     chatCount?: number | undefined;
-    /** A sync of the list brings only the chats that are unread. */
+    /** Whether a sync of the list brings only the chats that are unread. */
     unreadOnly?: boolean | undefined;
     /** The list brings only this many bytes of the text of each `lastMessage`. Default: whole messages */
     previewBytes?: number | undefined;
-    /** Messages in a page of the history, up to 100. Default: 50 */
+    /** The number of messages in a page of the history, up to 100. Default: 50 */
     pageCount?: number | undefined;
     /** With only `login`: receive the events "hints" and "change". */
     hints?: boolean | undefined;

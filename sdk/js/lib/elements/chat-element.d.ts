@@ -2,19 +2,19 @@
 import type { Chat, Message, WukongClient } from "../wukong-client.js";
 import type { ActionFilter, MarkdownScope, MessageRenderer, Texts, UrlFilter } from "./options.js";
 export declare const ATTRIBUTES: readonly ["channel", "channel-type", "lang", "markdown", "features"];
-/** Those that apps set. */
+/** The properties of the element that apps set. */
 export declare const PROPERTIES: readonly ["client", "channel", "channelType", "texts", "allowUrl", "allowAction", "reactions", "renderMessage", "markdown", "features"];
-/** A server that renders a page has no HTMLElement. */
+/** The element's base class. A server that renders a page has no HTMLElement. */
 declare const Base: typeof HTMLElement;
 /** Shows one chat of a client. */
 export declare class WukongChatElement extends Base {
-    /** The element neither starts nor stops it. */
+    /** The client whose chats the element shows. The element neither starts nor stops it. */
     get client(): WukongClient | null | undefined;
     set client(client: WukongClient | null | undefined);
     /** The id of the chat to open: a uid, or a group's id. The user's choice changes only `chat`. */
     get channel(): string | null;
     set channel(id: string | null | undefined);
-    /** 1 for a chat of two, which is the default, and 2 for a group. */
+    /** The type of the chat to open: 1 for a one-to-one chat, which is the default, and 2 for a group. */
     get channelType(): number;
     set channelType(type: number | null | undefined);
     /** The open chat. */
@@ -34,7 +34,7 @@ export declare class WukongChatElement extends Base {
     /** Returns the content of a message's bubble, or nothing for the usual one. */
     get renderMessage(): MessageRenderer | null | undefined;
     set renderMessage(renderer: MessageRenderer | null | undefined);
-    /** Whose texts are Markdown: those of "bots", or "all". By default none. */
+    /** The messages that are rendered as Markdown: those of "bots", or "all". By default none. */
     get markdown(): MarkdownScope | null;
     set markdown(scope: MarkdownScope | null | undefined);
     /** The optional parts, as far as the user's grants allow: any of "search members online media voice". By default none. */

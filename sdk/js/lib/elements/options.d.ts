@@ -8,7 +8,7 @@ export type Texts = {
     readonly [Name in TextName | `error.${string}`]?: string;
 };
 export type UrlFilter = (url: URL) => boolean;
-/** Whose texts are Markdown. */
+/** The messages that are rendered as Markdown: those of bots, or all. */
 export type MarkdownScope = "bots" | "all";
 export type MessageRenderer = (message: Message) => Node | string | null | undefined;
 /** The element shows another chat, or none. */
@@ -34,9 +34,9 @@ export interface Action {
     readonly name: ActionName;
     /** The open chat. */
     readonly chat: Chat;
-    /** Only in the menu of a message. */
+    /** The message whose menu offers the item. Other menus have none. */
     readonly message?: Message | undefined;
-    /** The user whom it concerns: the message's sender, the member, or the other user in a chat of two. */
+    /** The user whom the item concerns: the message's sender, the member, or the other user in a one-to-one chat. */
     readonly uid?: string | undefined;
 }
 export type ActionFilter = (action: Action) => boolean;

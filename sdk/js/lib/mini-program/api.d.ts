@@ -54,7 +54,7 @@ interface FileSystemManager {
         size: number;
     }>) => void;
 }
-/** `wx` and `uni` fit. */
+/** The API of a mini program's platform, such as `wx` or `uni`. */
 export interface MiniProgramApi {
     connectSocket: (options: {
         url: string;
@@ -71,7 +71,7 @@ export interface MiniProgramApi {
             progress: number;
         }) => void) => void;
     };
-    /** uni-app has it only in mini programs. */
+    /** Returns the file system. uni-app has this function only in mini programs. */
     getFileSystemManager?: (() => FileSystemManager) | undefined;
     getStorageInfo: (options: Callbacks<{
         keys: string[];

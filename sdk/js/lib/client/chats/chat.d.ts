@@ -7,9 +7,9 @@ import type { Profile } from "../profiles.js";
 import { type PendingAnswer } from "./pending-answers.js";
 import { type Rules } from "./rules.js";
 export interface MemberPage {
-    /** Up to 200, sorted. */
+    /** The uids of up to 200 members, sorted. */
     uids: string[];
-    /** All members of the chat. */
+    /** The number of all members of the chat. */
     count: number;
     /** The cursor of the next page; empty after the last one. */
     next: string;
@@ -17,7 +17,7 @@ export interface MemberPage {
     moderators?: string[];
 }
 export interface MutePage {
-    /** Up to 200, sorted by uid. until: unix seconds, or Infinity. isByOperator: moderators cannot lift the mute. */
+    /** Up to 200 mutes, sorted by uid. until: unix seconds, or Infinity. isByOperator: moderators cannot lift the mute. */
     mutes: {
         uid: string;
         until: number;
@@ -27,7 +27,7 @@ export interface MutePage {
     next: string;
 }
 export interface ReportPage {
-    /** Up to 100, the newest message first. count: the users who have reported it since its last dismissal. */
+    /** Up to 100 reported messages, newest first. count: the users who have reported a message since its last dismissal. */
     reports: {
         message: Message;
         count: number;
@@ -38,7 +38,7 @@ export interface ReportPage {
 export interface Presence {
     uid: string;
     isOnline: boolean;
-    /** Unix seconds; 0 if unknown. */
+    /** The time when the user was last seen, in unix seconds; 0 if unknown. */
     lastSeen: number;
 }
 interface ReplyOption {
@@ -53,18 +53,18 @@ type SeenMessage = Pick<Message, "messageId" | "version" | "content">;
 export declare class Chat {
     readonly id: string;
     readonly type: number;
-    /** Oldest first and without gaps, then those that are not stored yet. A new array after every change of the chat. */
+    /** The messages, oldest first and without gaps, then those that are not stored yet. A new array after every change. */
     get messages(): readonly Message[];
     /** The message that was written last. It may be an own one that waits or has failed. A closed chat asks for no keys. */
     get lastMessage(): Message | undefined;
     /** The pinned messages, oldest first. */
     get pins(): readonly Message[];
-    /** The newest page of the history is there, or was refused. */
+    /** Whether the newest page of the history has arrived, or was refused. */
     get isLoaded(): boolean;
     /** Why the user may not read the chat, for example after their removal from the group. */
     get error(): Error | undefined;
     get hasOlder(): boolean;
-    /** After `jumpTo`: `messages` ends before the newest message. */
+    /** Whether `messages` ends before the newest message, as it can after `jumpTo`. */
     get hasNewer(): boolean;
     /** Loads the history, and calls the listener now and after every change. Returns a function that ends this. */
     readonly subscribe: (listener: (messages: readonly Message[]) => void) => (() => void);
@@ -79,11 +79,11 @@ export declare class Chat {
      * as it is. A private file gives "" while it has no key; its message is replaced when the key arrives.
      */
     fileUrl(url: string): string;
-    /** Call it if a file's URL gives 403. Asks once for a new key, and resolves to whether the messages have one now. */
+    /** Asks once for a new download key after a file's URL has returned 403. Resolves to whether the messages have one now. */
     renewFileUrl(url: string): Promise<boolean>;
     /** Returns to the newest messages. Sending does that too. */
     jumpToEnd(): void;
-    /** As `send` of the client, but a string is sent as a text. */
+    /** Sends a message like `send` of the client, but a string is sent as a text message. */
     send(content: Content, options?: SendOptions & ReplyOption): Promise<Sent>;
     /** Uploads a picture or another file, to the server or with the option `upload`, and sends it. Its message has `progress`. */
     sendFile(file: File | PickedFile, options?: FileOptions & ReplyOption): Promise<Sent>;
@@ -93,16 +93,16 @@ export declare class Chat {
     discard({ clientMsgNo }: Message): void;
     /** The uids of the other users who are typing, and of the bots that are thinking. */
     get typing(): readonly string[];
-    /** Call it at every key; it sends at most one command in 3 seconds. */
+    /** Tells the others that the user is typing. Call it at every keystroke; it sends at most one command in 3 seconds. */
     sendTyping(): void;
     /** The answers that bots are working on, oldest first. In a large chat, only those to the user's own questions. */
     get pendingAnswers(): readonly PendingAnswer[];
     /** Stops a bot's answer to the user's own message, and keeps its text so far. An answer that has ended stays as it is. */
     stopAnswer({ botUid, questionId }: Pick<PendingAnswer, "botUid" | "questionId">): Promise<void>;
-    /** Pass the message as the user saw it: if it has changed since, the error has the code "version_conflict". */
+    /** Edits a message. Pass it as the user saw it: if it has changed since, the error has the code "version_conflict". */
     edit(message: Message | SeenMessage, content: Content): Promise<void>;
     recall(message: StoredMessage): Promise<void>;
-    /** A user has one reaction per message; "" takes it back. */
+    /** Sets the user's reaction to a message. A user has one reaction per message, and "" removes it. */
     react(message: StoredMessage, emoji: string): Promise<void>;
     pin(message: StoredMessage): Promise<void>;
     unpin(message: StoredMessage): Promise<void>;
@@ -116,7 +116,7 @@ export declare class Chat {
     get mayPost(): boolean;
     get mayPin(): boolean;
     mayEdit(message: Message): boolean;
-    /** The server also refuses a moderator who recalls another moderator's message. */
+    /** Whether the user may recall a message. The server also rejects a moderator who recalls another moderator's message. */
     mayRecall(message: Message): boolean;
     /** For a moderator: stops a member from writing in this chat. */
     muteMember(uid: string, seconds: number): Promise<void>;
@@ -131,12 +131,12 @@ export declare class Chat {
     get data(): RawContent | undefined;
     /** The name and avatar of the other user or of the channel: from a channel's `data`, or else the option `profiles`. */
     get profile(): Profile;
-    /** Unix seconds of the last message, or in an empty chat of joining or opening it. */
+    /** The time of the last message in unix seconds, or in an empty chat the time of joining or opening it. */
     get timestamp(): number;
     get unread(): number;
     /** The line "new messages" belongs above the message with this seq; 0 if there is none. It stays while the chat is open. */
     get firstUnreadSeq(): number;
-    /** An unread message mentions the user, who has not blocked its sender. */
+    /** Whether an unread message mentions the user, who has not blocked its sender. */
     get isMentioned(): boolean;
     /** The seqs that came while an own message waited. Sending has moved the read position past them. */
     get skipped(): {
@@ -146,9 +146,9 @@ export declare class Chat {
     /** Whether an own message is stored, and `messages` still lacks some before it. */
     get hasGap(): boolean;
     get isMarkedUnread(): boolean;
-    /** A muted chat does not count in the client's `unread`, and your back end can skip its push notifications. */
+    /** Whether the chat is muted. It then doesn't count in the client's `unread`, and your backend can skip its notifications. */
     get isMuted(): boolean;
-    /** A pinned chat comes first in `chats`. */
+    /** Whether the chat is pinned, so that it comes first in `chats`. */
     get isPinned(): boolean;
     get isDisbanded(): boolean;
     /** The number of members at the chat's last sync; 0 in a chat of two. */

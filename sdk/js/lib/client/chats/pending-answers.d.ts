@@ -6,9 +6,9 @@ export interface PendingAnswer {
     readonly botUid: string;
     /** The `messageId` of the question. */
     readonly questionId: string;
-    /** "thinking": no text yet. "writing": its message is streamed. "failed": the server will try again. */
+    /** The answer's state. "thinking": no text yet. "writing": its message is streamed. "failed": the server will try again. */
     readonly state: (typeof STATES)[number];
-    /** The user has asked the question, and has the grant for `stopAnswer`. */
+    /** Whether the user has asked the question, and has the grant for `stopAnswer`. */
     readonly mayStop: boolean;
 }
 export {};

@@ -4,7 +4,7 @@ import type { Entry } from "../answers.js";
 import type { Message } from "../message.js";
 type Who = "members" | "moderators";
 export interface Rules {
-    /** "joined": members read only the messages since they last joined. */
+    /** The history that members may read. With "joined", they read only the messages since they last joined. */
     readonly history: "all" | "joined";
     /** Who may send and edit messages, and react with a text. All members may react with an emoji. */
     readonly post: Who;
@@ -14,7 +14,7 @@ export interface Rules {
     /** How long after its `timestamp` the author may edit a message. Infinity by default. */
     readonly editSeconds: number;
     readonly recallSeconds: number;
-    /** "moderators": they also list the reported messages. Optional only for programs that construct rules. */
+    /** Who may list the reported messages. Operators always may. Optional only for programs that construct rules. */
     readonly reports?: "operators" | "moderators";
 }
 export declare function readRules(entry: Entry | undefined): Rules;
@@ -22,6 +22,6 @@ export declare function readRules(entry: Entry | undefined): Rules;
 export declare function isAuthorInTime(message: Message, uid: string, limitS: number, now: number): boolean;
 /** Whether anybody can change a message. */
 export declare function isChangeable({ messageId, isRemoved }: Message): boolean;
-/** An edit of a preview would lose the rest of its content. */
+/** Whether a message can be edited. An edit of a preview would lose the rest of its content. */
 export declare function isEditable(message: Message): boolean;
 export {};
