@@ -192,3 +192,24 @@ async def test_a_moderator_sees_a_reported_forward_as_long_as_the_members_do(sit
     assert [await status_of(url), await status_of(other_url), await status_of(url, seq=2)] == [200, 404, 404]
     await site.recall(original_id)
     assert await status_of(url) == 404
+
+
+@pytest.mark.parametrize("is_recalled", [False, True])
+async def test_an_open_report_does_not_keep_a_file_available_after_retention(site, is_recalled):
+    url, message_id = await site.send_file()
+    await site.user("b").in_group("report", message_id=message_id)
+    if is_recalled:
+        await site.recall(message_id)
+    await site.send()
+    path = f"/file/reported?{urlencode({'file': url})}"
+    assert (await site.api.request("GET", path, None, {})).status == 200
+    await site.api.post("/retention/set", {**GROUP, "count": 1})
+    await site.api.post("/retention/run", GROUP)
+    assert (await site.api.request("GET", path, None, {})).status == 404
+
+
+async def test_a_report_does_not_bring_back_the_file_of_a_recalled_message(site):
+    url, message_id = await site.send_file()
+    await site.recall(message_id)
+    await site.user("b").in_group("report", message_id=message_id)
+    assert (await site.api.request("GET", f"/file/reported?{urlencode({'file': url})}", None, {})).status == 404

@@ -15,7 +15,7 @@ from wukong.api.http.body import Uint8, Uint64
 from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, Refusal, get, post
-from wukong.channel.messages.deletion.report_copies import copy_prefix
+from wukong.channel.messages.deletion.report_copies import copy_prefix, has_copies
 from wukong.channel.messages.files.ids import slot_of_file
 from wukong.channel.messages.files.rows import FileRow, FileState
 from wukong.channel.messages.messages import undeleted_message
@@ -112,7 +112,9 @@ class FileRoutes:
             if (is_linked or is_context) and row.state is FileState.LIVE:
                 return True
             state = slots.local_slot_state(slot_of_file(file_id))
-            return row.state in (FileState.LIVE, FileState.RELEASED) and is_reported(state, row.part, row.seq)
+            # A report has no copy after retention, or if the message was recalled first.
+            is_evidence = row.state is FileState.RELEASED and has_copies(state, row.part, row.seq)
+            return (row.state is FileState.LIVE or is_evidence) and is_reported(state, row.part, row.seq)
 
         await self._files.catch_up(file_id, 0)
         return await send_file(self._files, request, file_id, may_read)
