@@ -171,3 +171,28 @@ chatTest("a search keeps the visible hits of a page that also has hidden ones", 
   const { messages, next } = await client.search("any");
   assert.deepEqual([messages.map((each) => each.text), next], [["hello"], "2"]);
 });
+
+chatTest("fetched messages and search results hide the quotes and reactions of a blocked user", async (world, team) => {
+  const [spam] = flood(world, team, 1);
+  const reply = team.store(quoteOf(spam, "copy"));
+  team.react(reply, "troll", "x");
+  const { client, chat } = await world.start();
+  world.answers.search = () => ({ messages: [reply], next: "" });
+  const [fetched] = await chat.fetchMessages([3]);
+  for (const message of [fetched, (await client.search("any")).messages[0]]) {
+    assert.deepEqual([message.reply.state, message.reply.text], ["missing", ""]);
+  }
+  assert.deepEqual(fetched.reactions, []);
+});
+
+chatTest("the event stream omits what a blocked user streams", async (world, team) => {
+  flood(world, team, 0);
+  const { client } = await world.start();
+  const senders = [];
+  client.on("stream", (event) => senders.push(event.from_uid));
+  for (const from_uid of ["troll", "bot"]) {
+    world.pushEvent("stream.delta", { ...team.fields, from_uid, client_msg_no: from_uid });
+  }
+  await world.pass();
+  assert.deepEqual(senders, ["bot"]);
+});

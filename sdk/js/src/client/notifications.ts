@@ -121,7 +121,9 @@ export function onEvent(
         list.find(id, channelType)?.reader.onStream(event);
       }
     }
-    emit("stream", event);
+    if (!blocks.hides(fields.from_uid ?? "", channelType)) {
+      emit("stream", event);
+    }
   }
 }
 

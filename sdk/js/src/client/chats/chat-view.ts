@@ -128,7 +128,7 @@ export class ChatView {
   }
 
   readonly show = (stored: Message): Message =>
-    this.#keyed.show(this.#withQuote(this.#hideReactions(this.#withLocalCover(this.#withGuesses(stored)))));
+    this.#keyed.show(this.#withQuote(this.hideReactions(this.#withLocalCover(this.#withGuesses(stored)))));
 
   #withQuote(message: Message): Message {
     if (!message.reply) {
@@ -153,7 +153,7 @@ export class ChatView {
   }
 
   /** Removes the reactions of blocked users, because a reaction may be a short text. */
-  #hideReactions(message: Message): Message {
+  hideReactions(message: Message): Message {
     if (!message.reactions.some(({ uid }) => this.#isHidden(uid))) {
       return message;
     }
