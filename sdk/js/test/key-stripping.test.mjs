@@ -17,7 +17,7 @@ const QUERIES = [
   [`?v=1&download=&key=${KEY}&w=2#t=5`, "?v=1&download=&w=2#t=5"],
   [`?key=${KEY}&key=${KEY}#page=2`, "#page=2"],
 ];
-const NAMES = ["", "/a.png", "/what%3F%20(1).png", "/午饭.png"];
+const NAMES = ["", "/a.png", "/what%3F%20(1).png", "/午饭.png", `/${encodeURIComponent("😀".repeat(255))}`];
 const EMBEDDINGS = {
   alone: (url) => url,
   sentence: (url) => `see ${url}, or\n${url}。好`,

@@ -3,8 +3,8 @@ import { checkContent } from "../../json-content.js";
 import type { RawContent } from "../content.js";
 import { encodeText } from "../payload.js";
 
-/** A file's name has up to 255 bytes, and each encoding makes its URL longer. */
-const NAME_LIMIT_CHARS = 4_096;
+/** A file's name has up to 255 characters of 4 bytes, and the deepest encoding writes a byte as "%252525F0". */
+const NAME_LIMIT_CHARS = 255 * 4 * 9;
 /** The server ignores further ones. */
 const MENTIONS_LIMIT_COUNT = 100;
 /** The signs of a URL begin with these if it is a parameter of another URL, and so on. */
