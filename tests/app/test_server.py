@@ -157,7 +157,7 @@ async def test_a_trial_in_a_container_warns_about_tokens_only_if_its_data_is_a_s
     try:
         await server.start()
         monkeypatch.setattr(type(config.http_addr), "is_loopback", False)
-        monkeypatch.setattr(Config, "is_container_demo", True)
+        monkeypatch.setattr(Config, "is_container_trial", True)
         problems = str(server.core.controller.problems())
         assert ("managerToken is not set" in problems, "tokenAuthOn is off" in problems) == (is_site, is_site)
     finally:

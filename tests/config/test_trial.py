@@ -73,7 +73,7 @@ def load_dev_node(variables: dict[str, str], *, count: int = 3, first: int = 100
 def test_plain_compose_is_a_trial_without_warnings(name: str) -> None:
     config, warnings = load_in_container(compose_environment(SERVICES[name], {}))
     assert list_offers(config) == (EVERYTHING if name == "node1" else EVERYTHING - {"demo"})
-    assert (config.trusts_remote_clients, config.is_container_demo, config.log_level) == (True, True, "INFO")
+    assert (config.trusts_remote_clients, config.is_container_trial, config.log_level) == (True, True, "INFO")
     assert warnings == set()
 
 
