@@ -71,6 +71,15 @@ def test_every_configured_back_end_is_checked_without_its_secrets(tmp_path: Path
     ]
 
 
+@pytest.mark.parametrize(
+    ("target", "checked"),
+    [("api:6979", 1), ("dns:api:6979", 1), ("dns:///api:6979", 1), ("unix:/run/api", 0), ("api:69790", 0)],
+)
+def test_a_grpc_target_is_checked_only_if_it_has_a_host_and_a_port(tmp_path, target, checked):
+    found = configured_backends(config(tmp_path, WK_WEBHOOK_GRPCADDR=target))
+    assert found == [BackendAddress("webhook", "webhook.grpcAddr", "api", 6979, False)] * checked
+
+
 def test_a_lookup_that_fails_after_the_timeout_logs_no_error(tmp_path, monkeypatch):
     # This name is too long for a DNS query, so its lookup fails without the network.
     host = "a." * 200 + "test"

@@ -1,6 +1,7 @@
 """Reachability checks of the configured back ends: opens a connection and closes it, without sending a request."""
 
 import asyncio
+import re
 import socket
 import ssl
 from typing import Final, NamedTuple
@@ -10,6 +11,7 @@ import aiohappyeyeballs
 import msgspec
 
 from wukong.config import Config
+from wukong.config.values import parse_address
 from wukong.tls import client_context
 
 INTERVAL_S: Final = 10.0
@@ -60,7 +62,7 @@ class BackendChecks:
 def configured_backends(config: Config) -> list[BackendAddress]:
     webhook = config.webhook
     urls = [
-        ("webhook", "webhook.grpcAddr", webhook.grpc_addr),
+        ("webhook", "webhook.grpcAddr", _grpc_url(webhook.grpc_addr)),
         ("webhook", "webhook.httpAddr", "" if webhook.grpc_addr else webhook.http_addr),
         ("webhook", "agent.webhook.httpAddr", config.agent.webhook_http_addr),
         ("datasource", "datasource.addr", config.datasource.addr),
@@ -69,10 +71,18 @@ def configured_backends(config: Config) -> list[BackendAddress]:
     found = []
     for kind, key, url in urls:
         if url:
-            parts = urlsplit(url if "://" in url else f"grpc://{url}")
+            parts = urlsplit(url)
             tls = parts.scheme == "https"
             found.append(BackendAddress(kind, key, parts.hostname or "", parts.port or (443 if tls else 80), tls))
     return found
+
+
+def _grpc_url(target: str) -> str:
+    """Return a gRPC target as a URL, or "" if it has no host and port to check, as with `unix:PATH`."""
+    try:
+        return f"grpc://{parse_address(re.sub(r'^dns:(///)?', '', target))}"
+    except ValueError:
+        return ""
 
 
 async def find_unreachable(config: Config) -> list[UnreachableBackend]:
