@@ -554,6 +554,17 @@ async def test_over_the_limit_the_oldest_questions_are_dropped(monkeypatch: pyte
         await until(lambda: env.bots.counts["dropped"] > 0)
 
 
+async def test_the_stored_queue_is_limited_while_the_one_in_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "SLOT_QUEUE_LIMIT_BYTES", 2_000)
+    monkeypatch.setattr(service, "WAITING_LIMIT_COUNT", 5)
+    async with bot_environment(program := FakeProgram(echo)) as env:
+        await program.leave()
+        for number in range(100):
+            await env.say(CHAT, str(number))
+        await until(lambda: env.bots.counts["dropped"] > 0)
+        assert len(list_questions(env.node.state_of(CHAT.id), "helper", after_id=0, limit=100)) < 100
+
+
 async def test_too_long_a_stream_is_finished_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wukong.bots.reply_writer.MAX_BOT_TEXT_BYTES", 10)
     go_on = asyncio.Event()

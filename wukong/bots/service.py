@@ -158,6 +158,7 @@ class Bots:
             bot = self._bots.setdefault(uid, BotQueues(uid))
             bot.unread_slots[slot] = None
             asyncio.get_running_loop().call_soon(self._schedule, bot)
+            asyncio.get_running_loop().call_soon(self._discard_excess, bot, slot)
 
     def question_stopped(self, slot: int, stopped: QuestionStopped) -> None:
         """Called when a user has closed their question: cancels its request, and lets the chat's next one go."""
@@ -239,7 +240,11 @@ class Bots:
                 self._show_failure(bot, queue, question_id)
         if len(found) == _READ_COUNT:
             bot.unread_slots[slot] = None
-        stored = bot_queue.read_queue(state, bot.uid)
+
+    def _discard_excess(self, bot: BotQueues, slot: int) -> None:
+        """Drop the oldest questions of a full stored queue. It also grows while no more are read into memory."""
+        state = self._node.states[slot]
+        stored = bot_queue.read_queue(state, bot.uid) if slot in self._led_slots else None
         is_over_limit = stored is not None and stored.size_bytes > SLOT_QUEUE_LIMIT_BYTES
         if is_over_limit and (slot, bot.uid) not in self._discarding:
             self._discarding.add((slot, bot.uid))
