@@ -45,10 +45,12 @@ groups:
           what: "Requests for the channels and users in these slots fail with 503. Check that a majority of the nodes are running and can reach each other."
 
       # Errors in `wukong cluster status` that no other alert covers. Each node reports those of the whole cluster.
+      # NodeDown covers a node that is away, unless Prometheus has lost its target, as when a container's name is gone.
       - alert: ProblemFound
         expr: >-
           max by (cluster, job, of, problem, advice) (wukong_problems{level="error",
-          problem!~"away|certificate|damaged|disk|file_store|files|leaderless|not_serving|unanswered"}) > 0
+          problem!~"away|certificate|damaged|disk|file_store|files|leaderless|not_serving|unanswered"}
+          or (wukong_problems{problem="away"} unless on (cluster, job) up == 0)) > 0
         for: 1m
         labels: {severity: warning}
         annotations:

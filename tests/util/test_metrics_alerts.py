@@ -114,6 +114,17 @@ def test_a_node_that_is_not_watched_yet_raises_no_alert(tmp_path: Path) -> None:
     check(tmp_path, firing(cluster("a", UP, UP), minute=3, expected=[]))
 
 
+def test_a_failed_node_raises_one_alert_even_if_discovery_no_longer_finds_it(tmp_path: Path) -> None:
+    away = {'wukong_problems{job="wukong",cluster="a",node="node1",problem="away",level="error",of="node 3"}': UP}
+    other = cluster("b", UP, UP, DOWN)
+    check(
+        tmp_path,
+        firing(cluster("a", UP, UP) | away, minute=3, expected=["ProblemFound"]),
+        firing(cluster("a", UP, UP, DOWN) | away, minute=3, expected=["NodeDown"]),
+        firing(cluster("a", UP, UP) | away | other, minute=3, expected=["ProblemFound", "NodeDown"]),
+    )
+
+
 def test_an_alert_fires_when_prometheus_watches_no_node(tmp_path: Path) -> None:
     check(tmp_path, firing({'up{job="other"}': UP}, minute=5, expected=["NothingWatched"]))
 
