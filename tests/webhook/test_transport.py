@@ -6,6 +6,7 @@ import threading
 from base64 import b64decode
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -226,7 +227,8 @@ async def test_a_crash_differs_from_an_unreachable_back_end(stays_down: bool) ->
         assert await failure_of(client) is Outcome.CONNECTION_LOST
 
 
-async def test_a_hook_that_crashes_on_a_reused_connection_has_seen_the_request() -> None:
+@pytest.mark.parametrize("is_hook", [False, True])
+async def test_a_back_end_that_crashes_on_a_reused_connection_has_seen_the_request(is_hook: bool) -> None:
     async def crash_on_second(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"[1]")
         writer.write(OK + b"Content-Length: 0\r\n\r\n")
@@ -235,10 +237,13 @@ async def test_a_hook_that_crashes_on_a_reused_connection_has_seen_the_request()
         writer.close()
 
     async with transport_to(crash_on_second) as (client, backend):
-        await client.request(b"[1]", {}, follow_redirects=False)
-        with pytest.raises(DeliveryFailed, match="nothing listens") as failure:
-            await client.request(b"[2]", {}, follow_redirects=False)
-    assert failure.value.outcome is Outcome.CONNECTION_LOST
+        send = partial(client.request, follow_redirects=False) if is_hook else partial(client.post, "msg.notify")
+        await send(b"[1]", {})
+        with pytest.raises(DeliveryFailed) as failure:
+            await send(b"[2]", {})
+        assert failure.value.outcome is Outcome.CONNECTION_LOST
+        assert "closed the connection" in str(failure.value)
+        assert await failure_of(client, "nothing listens") is Outcome.UNREACHABLE
 
 
 @pytest.mark.slow
