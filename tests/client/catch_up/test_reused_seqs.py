@@ -166,6 +166,24 @@ async def test_new_messages_arrive_after_a_disk_snapshot_and_a_restore_then_rais
             await program.expect(last)
 
 
+async def test_a_former_member_who_has_sent_later_messages_gets_no_warning_and_no_duplicate(node, caplog):
+    async with AdminClient(node.http_url, TOKEN) as admin, running_programs(admin, node) as programs:
+        await admin.create_channel("news", ChannelType.INFO, subscribers=UIDS)
+        await admin.send_message("news", ChannelType.INFO, "first", from_uid="x", client_msg_no="first")
+        # This keeps the members' conversations, which end here.
+        await admin.remove_all_subscribers("news", ChannelType.INFO)
+        for program in programs:
+            await program.expect({"news": ["first"]})
+            await program.client.send("news", ChannelType.INFO, "later")
+            await program.leave()
+            await program.come_back()
+        await admin.create_channel("g", subscribers=UIDS)
+        last = await write(admin, "last", {"g": 1})
+        for program in programs:
+            await program.expect(last)
+    assert WARNING not in caplog.text
+
+
 @pytest.mark.cluster
 async def test_the_ordinary_life_of_a_cluster_causes_no_warning_and_no_duplicate(tmp_path, caplog, monkeypatch):
     monkeypatch.setattr("tests.support.server._LAG_S", 0.04)

@@ -25,6 +25,7 @@ from wukong.client.sync import (
     ChannelHead,
     CommandProvider,
     ExactHead,
+    HttpSyncProvider,
     PartOfPage,
     SyncProvider,
     TemporaryRefusal,
@@ -94,13 +95,21 @@ class Recovery:
     async def load_positions(self) -> None:
         """Before the client is open, set the start position of the channels for which the application gave none."""
         if self.provider is not None:
-            heads = await self.provider.channels()
             if self._tasks is None:
                 self.buffer.set_checkpoints(were_checked=True)
-            for head in heads:
+            for head in await self._list_channels(self.provider):
                 self._start_listed(head, head.last_seq if self.start == "now" else head.start_seq)
         if self.commands is not None and self.start == "now":
             await self._discard_commands(self.commands)
+
+    async def _list_channels(self, provider: SyncProvider) -> Sequence[ChannelHead]:
+        heads = list(await provider.channels())
+        if isinstance(provider, HttpSyncProvider):
+            for index, head in enumerate(heads):
+                channel = self.buffer.channels.get((head.channel_id, head.channel_type, False))
+                if channel is not None and head.last_seq < channel.checkpoint.position:
+                    heads[index] = await provider.recheck_head(head, channel.checkpoint.position)
+        return heads
 
     def _start_listed(self, head: ChannelHead, position: int) -> None:
         """Give a listed channel a position if it has none, and rewind it if the list shows that messages were lost."""
@@ -156,7 +165,7 @@ class Recovery:
         if provider is None:
             return
         try:
-            heads: Sequence[ChannelHead] = await self.call_provider("channels", provider.channels)
+            heads = await self.call_provider("channels", partial(self._list_channels, provider))
         except SyncRefused as fault:
             log.warning("cannot fetch the messages that arrived while the client was offline, skipping them: %s", fault)
             heads = ()
