@@ -29,6 +29,7 @@ class Site:
     def __init__(self, seed: int, fault: str = "error") -> None:
         self.random = random.Random(seed)
         self.breaks: Callable[[HookRequest], bool] = lambda request: request.payload.startswith(POISON)
+        self.delay_s = 0.0
         self._fault = fault
         self._scheduler = Scheduler()
         self.loop = ProcessLoop(self._scheduler, "server", lambda text, error: pytest.fail(text))
@@ -40,7 +41,7 @@ class Site:
         if not self._is_up:
             raise HookUnreachable("nothing listens there")
         crashes_count = self._crashes_count
-        await asyncio.sleep(self.random.uniform(0.001, 0.02))
+        await asyncio.sleep(self.delay_s + self.random.uniform(0.001, 0.02))
         if crashes_count != self._crashes_count:
             raise HookFailed("the connection was closed")
         if not self.breaks(request):
@@ -148,6 +149,25 @@ def test_a_hook_that_accepts_nothing_refuses_nothing(seed: int, senders: int, fa
         assert await sending == [[STORED]] * senders
 
     site.run(work, 120 + 2 * PAUSE_S)
+
+
+@pytest.mark.parametrize("seed", seeds(range(1)))
+@pytest.mark.parametrize("fault", ["error", "hang", "crash", "plugin crash"])
+def test_the_many_suspects_of_an_outage_do_not_wait_for_each_other_at_a_slow_hook(seed: int, fault: str) -> None:
+    site, outage_s = Site(seed, fault), 20
+    site.delay_s = 0.5
+    site.breaks = lambda request: site.loop.time() < outage_s or request.payload == POISON
+    texts = [b"%d" % number for number in range(100)]
+
+    async def work() -> None:
+        poisoned = asyncio.ensure_future(site.send("mallory", POISON))
+        assert await asyncio.gather(site.send("alice", *texts), site.send("erin", *texts)) == [[STORED] * 100] * 2
+        # One at a time, the texts would need 100 s.
+        assert site.loop.time() < outage_s + (8 if fault == "crash" else 3) * PAUSE_S
+        await site.chat_until(poisoned, 1)
+        assert poisoned.result() == [REFUSED]
+
+    site.run(work, 300)
 
 
 @pytest.mark.parametrize("seed", seeds(range(1)))

@@ -2,8 +2,9 @@
 
 If a hook must approve each message, senders resend the messages on which it fails. These are *suspects*, because they
 may be the cause of the failure, and may even crash the hook. To keep the hook available for other senders, a suspect's
-resends never pause the whole hook. Instead, suspects are sent one at a time, are paused individually, and are refused
-in the end if the hook accepts other messages in between.
+resends never pause the whole hook. Instead, suspects are paused individually, and are refused in the end if the hook
+accepts other messages in between. They also have their own concurrency limit. It is 1 while they keep failing, and
+grows while they succeed, because an outage or an overload turns many harmless messages into suspects.
 """
 
 import asyncio
@@ -46,8 +47,8 @@ ATTEMPTS_LIMIT_COUNT: Final = 7
 """A message must also have failed this often in total, so that a hook that fails at random hardly ever refuses one."""
 SUSPECTS_LIMIT_COUNT: Final = 10_000
 """With one more, the suspect whose last failure is the oldest is forgotten."""
-_ALONE_AFTER_COUNT = 2
-"""After this many failures, a suspect no longer runs concurrently with others, whose crashes would count against it."""
+_ISOLATE_AFTER_COUNT = 2
+"""After this many failures, a message moves to the suspects' concurrency limit."""
 _HEAD_START_S = 0.05
 """After a plugin's restart, a suspect waits this long for each of its failures, so that other messages go first."""
 _RESEND_DELAY_S = 0.5
@@ -110,6 +111,14 @@ def _suspect_key(request: HookRequest) -> int:
     return hash((request.from_uid, request.channel_id, request.channel_type, request.payload))
 
 
+def _outcome_of(request: HookRequest, result: HookResult) -> HookOutcome:
+    if result.is_refusal:
+        return HookOutcome(REFUSED, result)
+    if result.payload is None or result.payload == request.payload:
+        return HookOutcome(STORED)
+    return HookOutcome(CHANGED, result)
+
+
 @dataclass(eq=False)
 class PreSendHook:
     """Calls one pre-send hook within its limits, and counts the outcomes."""
@@ -152,7 +161,8 @@ class PreSendHook:
         self._is_testing = False
         self._poison = PoisonDetector()
         self._suspects: OrderedDict[int, _SuspectMessage] = OrderedDict()
-        self._one_by_one = asyncio.Lock()
+        self._suspects_limit = AdaptiveLimit(self.requests_limit)
+        self._suspects_limit.current_limit = 1
         # Cleared while a plugin is disconnected. Messages then wait for it, up to their timeout.
         self.is_connected = asyncio.Event()
         self.is_connected.set()
@@ -185,8 +195,8 @@ class PreSendHook:
     async def call(self, request: HookRequest) -> HookOutcome:
         """Have the hook check a message, unless it is paused after failures. Never raises: a failure is an outcome."""
         suspect = self._find_suspect(request)
-        if suspect is not None and (suspect.failures >= _ALONE_AFTER_COUNT or self._is_down):
-            outcome = await self._call_alone(request)
+        if suspect is not None and (suspect.failures >= _ISOLATE_AFTER_COUNT or self._is_down):
+            outcome = await self._call_isolated(request)
         else:
             outcome = await self._call_concurrently(request)
         self.counts[outcome.outcome] += 1
@@ -214,11 +224,11 @@ class PreSendHook:
         finally:
             self._limit.release()
 
-    async def _call_alone(self, request: HookRequest) -> HookOutcome:
-        """Send a suspect when no other is in progress. If it hangs, it takes no place in the concurrency limit."""
+    async def _call_isolated(self, request: HookRequest) -> HookOutcome:
+        """Send a suspect within the suspects' limit, so that it takes no other message's place if it hangs."""
         try:
             async with asyncio.timeout(PAUSE_S):
-                await self._one_by_one.acquire()
+                await self._suspects_limit.acquire()
         except TimeoutError:
             return HookOutcome(SKIPPED)
         try:
@@ -227,9 +237,9 @@ class PreSendHook:
                 retry_at = max(retry_at, suspect.retry_at)
             if self.clock.monotonic() < retry_at:
                 return HookOutcome(SKIPPED)
-            return await self._request(request, is_alone=True)
+            return await self._request(request, is_isolated=True)
         finally:
-            self._one_by_one.release()
+            self._suspects_limit.release()
 
     async def _wait_for_plugin(self, request: HookRequest) -> None:
         while not self.is_connected.is_set():
@@ -237,30 +247,46 @@ class PreSendHook:
             if (suspect := self._find_suspect(request)) is not None:
                 await asyncio.sleep(_HEAD_START_S * min(suspect.failures, FAILURES_LIMIT_COUNT))
 
-    async def _request(self, request: HookRequest, *, is_alone: bool = False) -> HookOutcome:
+    async def _request(self, request: HookRequest, *, is_isolated: bool = False) -> HookOutcome:
         started_at, number = self.clock.monotonic(), 0
+        # Among concurrent suspects, a failure may be another one's fault.
+        can_blame = not is_isolated or self._suspects_limit.current_limit == 1
         try:
             async with asyncio.timeout(self.timeout_ms / 1000):
                 await self._wait_for_plugin(request)
                 number = self._poison.start_request()
                 result = self._validated(request, await self.client.call(request))
         except TimeoutError as timeout:
+            if number and not is_isolated:
+                self._detect_overload(started_at)
             if not number:
-                return self._record_failure(request, "the plugin is not connected", was_sent=False)
-            if self._succeeded_at >= started_at and not is_alone:
-                # Other requests succeeded meanwhile, so the hook is overloaded, not down.
-                self.reset_failures()
-                if started_at >= self._halved_at:
-                    self._halved_at = self.clock.monotonic()
-                    self._limit.halve()
-            if isinstance(timeout, HookConnectTimeout):
-                return self._record_failure(request, str(timeout), was_sent=False)
-            return self._record_failure(request, f"no answer within {self.timeout_ms} ms")
+                error, was_sent = "the plugin is not connected", False
+            elif isinstance(timeout, HookConnectTimeout):
+                error, was_sent = str(timeout), False
+            else:
+                error, was_sent = f"no answer within {self.timeout_ms} ms", True
         except HookFailed as failure:
-            return self._record_failure(request, str(failure), was_sent=not isinstance(failure, HookUnreachable))
+            error, was_sent = str(failure), not isinstance(failure, HookUnreachable)
         except Exception as fault:
             log.exception("calling the pre-send hook %s failed", self.name)
-            return self._record_failure(request, type(fault).__name__)
+            error, was_sent = type(fault).__name__, True
+        else:
+            self._record_success(request, number, started_at)
+            (self._suspects_limit if is_isolated else self._limit).grow()
+            return _outcome_of(request, result)
+        if is_isolated:
+            self._suspects_limit.halve()
+        return self._record_failure(request, error, was_sent=was_sent, can_blame=can_blame)
+
+    def _detect_overload(self, started_at: float) -> None:
+        """After a timeout, lower the limit if other requests succeeded meanwhile: the hook is overloaded, not down."""
+        if self._succeeded_at >= started_at:
+            self.reset_failures()
+            if started_at >= self._halved_at:
+                self._halved_at = self.clock.monotonic()
+                self._limit.halve()
+
+    def _record_success(self, request: HookRequest, number: int, started_at: float) -> None:
         if self.is_failing:
             log.info("the pre-send hook %s works again", self.name)
         if self._is_down:
@@ -270,13 +296,7 @@ class PreSendHook:
             self._suspects.pop(_suspect_key(request), None)
         self._poison.record_success(number)
         self._succeeded_at = self.clock.monotonic()
-        self._limit.grow()
         self.response_s.observe(self._succeeded_at - started_at)
-        if result.is_refusal:
-            return HookOutcome(REFUSED, result)
-        if result.payload is None or result.payload == request.payload:
-            return HookOutcome(STORED)
-        return HookOutcome(CHANGED, result)
 
     def _validated(self, request: HookRequest, result: HookResult) -> HookResult:
         payload, reason = result
@@ -287,7 +307,7 @@ class PreSendHook:
             raise HookFailed(f"the hook returned the reason code {reason}, but the code must be from 0 to {MAX_REASON}")
         return result
 
-    def _record_failure(self, request: HookRequest, error: str, *, was_sent: bool = True) -> HookOutcome:
+    def _record_failure(self, request: HookRequest, error: str, *, was_sent: bool, can_blame: bool) -> HookOutcome:
         self.last_error = error
         self._failures += 1
         if self._log_throttle():
@@ -298,7 +318,7 @@ class PreSendHook:
         elif not was_sent:
             # The breaker doesn't slow down the resends of a suspect, but the delay of this outcome does.
             return HookOutcome(SKIPPED)
-        if self.refuses_on_failure and was_sent and self._is_at_fault(request):
+        if self.refuses_on_failure and was_sent and can_blame and self._is_at_fault(request):
             log.warning(
                 "refusing a message from user %s: the pre-send hook %s fails on it each time",
                 printable(request.from_uid),
