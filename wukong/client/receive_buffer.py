@@ -281,7 +281,11 @@ class ReceiveBuffer:
             del self._commands[next(iter(self._commands))]
 
     def knows_command(self, message_id: int) -> bool:
-        return message_id in self._commands or message_id in self._held_commands
+        return message_id in self._commands or self.holds_command(message_id)
+
+    def holds_command(self, message_id: int) -> bool:
+        """Whether a command has arrived live since the login, and waits until the missed ones are fetched."""
+        return message_id in self._held_commands
 
     def release_commands(self) -> None:
         """Queue the live command messages that were held back after a login, once the missed ones are fetched."""

@@ -129,9 +129,11 @@ class Recovery:
         count = 0
         while count <= COMMANDS_LIMIT_COUNT:
             rows = await provider.commands(PAGE_COUNT)
-            for row in rows:
-                self.buffer.remember_command(row.message_id)
-            if not _may_have_more_commands(rows):
+            # With calls, the client is logged in, and a steady stream of new commands would never end this loop.
+            old_ids = [row.message_id for row in rows if not self.buffer.holds_command(row.message_id)]
+            for message_id in old_ids:
+                self.buffer.remember_command(message_id)
+            if not old_ids or not _may_have_more_commands(rows):
                 return
             try:
                 await provider.commands_taken(max(row.message_seq for row in rows))
