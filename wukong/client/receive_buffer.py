@@ -323,7 +323,7 @@ class ReceiveBuffer:
 
         begins: start the channel if it has no position yet.
         """
-        if begins and channel.order.position is None and channel.lost is None and not self.awaits_positions:
+        if begins and channel.needs_start and not self.awaits_positions:
             released = channel.order.start()
         self._held_count += channel.order.held_count - channel.held_count
         channel.held_count = channel.order.held_count

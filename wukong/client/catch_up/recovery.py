@@ -171,18 +171,27 @@ class Recovery:
         except SyncRefused as fault:
             log.warning("cannot fetch the messages that arrived while the client was offline, skipping them: %s", fault)
             heads = ()
-        targets = {(head.channel_id, head.channel_type, False): head for head in heads}
-        for key, head in targets.items():
+        self._set_targets(heads)
+        await self._recover_backlog()
+        self._is_catching_up = False
+
+    def _set_targets(self, heads: Sequence[ChannelHead]) -> None:
+        """Give each channel a position, and the seq up to which it catches up."""
+        listed = {(head.channel_id, head.channel_type, False): head for head in heads}
+        for key, head in listed.items():
             self._start_listed(head, head.start_seq)
             self._targets[key] = max(self._targets.get(key, 0), head.last_seq)
         self.buffer.start_remaining()
         for key, channel in self.buffer.channels.items():
-            if key[2] or key in targets:
+            if key[2] or key in listed:
                 continue
             if key[1] in UNLISTED_TYPES:
                 self._targets[key] = TO_THE_END
             elif key[1] in (ChannelType.PERSON, ChannelType.GROUP):
                 channel.mark_unconfirmed()
+
+    async def _recover_backlog(self) -> None:
+        """Recover all channels that are behind their targets, BACKLOG_LIMIT_COUNT at a time."""
         behind = [key for key in self._targets if self._target(key) is not None]
         remaining = iter(behind)
 
@@ -192,7 +201,6 @@ class Recovery:
 
         assert self._tasks is not None, "recovery needs a connection"
         await asyncio.gather(*(self._tasks.create_task(recover_remaining()) for _ in behind[:BACKLOG_LIMIT_COUNT]))
-        self._is_catching_up = False
 
     async def catch_up_on_commands(self) -> None:
         """After each login, deliver missed command messages, and confirm them once the application has taken them."""
@@ -277,13 +285,12 @@ class Recovery:
 
     async def _find_new_position(self, key: BufferKey, channel: ChannelBuffer, lost: Checkpoint) -> None:
         """Bisect the history of a rewound channel for the last message from before the loss, and continue there."""
-        assert self.provider is not None
         low, high = 0, lost.seq
         with suppress(SyncRefused):
             async with self._pulls:
                 while low < high:
                     middle = (low + high) // 2
-                    rows = await self.call_provider("history", partial(self.provider.pull, *key[:2], middle, 1))
+                    rows = await self._pull(key, middle, 1)
                     if rows and rows[0].message_seq <= high and 0 < rows[0].message_id <= lost.message_id:
                         low = max(rows[0].message_seq, middle + 1)
                     else:
@@ -296,35 +303,25 @@ class Recovery:
 
     async def _pull_page(self, key: BufferKey, channel: ChannelBuffer, target: int) -> None:
         """Fetch one page of a channel's missed messages into the buffer, skipping seqs that the history lacks."""
-        channel_id, channel_type, _ = key
-        provider = self.provider
         position = channel.order.position
         assert position is not None
-        if provider is None:
-            self.warn_without_provider(f"found a gap in the message sequence of channel {channel_id!r}")
+        if self.provider is None:
+            self.warn_without_provider(f"found a gap in the message sequence of channel {key[0]!r}")
             self.buffer.skip(key, target)
             return
         # The last known message shows whether the server has lost it, even if the channel has grown beyond it since.
         rereads = self.has_exact_ids and 0 < position == channel.checkpoint.position and key not in self._reread
         if rereads:
             self._reread.add(key)
-        after_seq = position - 1 if rereads else position
         page: Sequence[Message] = ()
         try:
             async with self._pulls:
-                page = await self.call_provider(
-                    "history", lambda: provider.pull(channel_id, channel_type, after_seq, PAGE_COUNT)
-                )
+                page = await self._pull(key, position - 1 if rereads else position, PAGE_COUNT)
                 # Holding the semaphore keeps the pages of thousands of chats from piling up for a slow application.
                 await self.buffer.wait_for_queue()
         except SyncRefused as fault:
-            log.warning(
-                "cannot fetch the missed messages %d to %d of channel %s, skipping them: %s",
-                position + 1,
-                target,
-                channel_id,
-                fault,
-            )
+            text = "cannot fetch the missed messages %d to %d of channel %s, skipping them: %s"
+            log.warning(text, position + 1, target, key[0], fault)
         self._add_page(key, page)
         if self.buffer.channels.get(key) is not channel:
             return  # It was rewound, so the page says nothing about the seqs before it.
@@ -338,6 +335,10 @@ class Recovery:
             if page:
                 self.buffer.skip(key, page[-1].message_seq)
             self._targets[key] = 0
+
+    async def _pull(self, key: BufferKey, after_seq: int, limit: int) -> Sequence[Message]:
+        assert self.provider is not None
+        return await self.call_provider("history", partial(self.provider.pull, *key[:2], after_seq, limit))
 
     def _add_page(self, key: BufferKey, page: Sequence[Message]) -> None:
         for message in page:
