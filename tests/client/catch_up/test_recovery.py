@@ -7,8 +7,9 @@ import pytest
 from tests.client.conftest import QUICK
 from tests.support.fake_server import GROUP, FakeServer, FakeSyncProvider, as_message
 from wukong.client import ApiUnavailable, Client, Message, State, SyncRefused, connect
-from wukong.client.catch_up.recovery import PAGE_COUNT, PartOfPage, Recovery, Start
+from wukong.client.catch_up.recovery import PAGE_COUNT, Recovery, Start
 from wukong.client.receive_buffer import ReceiveBuffer
+from wukong.client.sync import PartOfPage
 from wukong.constants import ChannelType
 
 
