@@ -1,6 +1,7 @@
 import pytest
 
-from wukong.protocol.reasons import reason_text
+from wukong.constants import AGENT, PERSON
+from wukong.protocol.reasons import ReasonCode, reason_text, refusal_text
 
 
 @pytest.mark.parametrize(
@@ -9,3 +10,8 @@ from wukong.protocol.reasons import reason_text
 )
 def test_reason_texts_match_wukongim(code: int, text: str) -> None:
     assert reason_text(code) == text
+
+
+def test_a_wrong_channel_id_is_explained_only_for_agents_because_a_hook_can_return_that_code_too() -> None:
+    assert "USER@AGENT" in refusal_text(ReasonCode.CHANNEL_ID_ERROR, AGENT)
+    assert refusal_text(ReasonCode.CHANNEL_ID_ERROR, PERSON) == ""

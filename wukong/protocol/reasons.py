@@ -2,7 +2,7 @@
 
 from enum import IntEnum
 
-from wukong.constants import PERSON
+from wukong.constants import AGENT, PERSON
 
 
 class ReasonCode(IntEnum):
@@ -59,7 +59,6 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.NOT_ALLOW_SEND: "only moderators may post in the channel, or a pre-send hook has refused the message",
     ReasonCode.NOT_IN_WHITELIST: "the channel has an allowlist, and the sender is not on it",
     ReasonCode.BAN: "the channel is banned",
-    ReasonCode.CHANNEL_ID_ERROR: "an agent must reply to the channel id USER@AGENT, not to its own uid",
     ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: "clients may not send to this channel type (wukong.clientChannelTypes)",
     ReasonCode.DISBAND: "the channel was disbanded",
     ReasonCode.SEND_BAN: "the channel or the sender is muted (send_ban is set)",
@@ -80,5 +79,7 @@ def refusal_text(code: int, channel_type: int = 0) -> str:
     """Explain why a channel's rules refused a message, for errors of the Python clients; empty for other codes.
 
     channel_type: 0 if unknown. In person channels some codes have another meaning."""
+    if channel_type == AGENT and code == ReasonCode.CHANNEL_ID_ERROR:
+        return "an agent must reply to the channel id USER@AGENT, not to its own uid"
     general = _REFUSALS.get(code, "")
     return _REFUSALS_OF_PERSONS.get(code, general) if channel_type == PERSON else general
