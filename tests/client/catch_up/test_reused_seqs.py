@@ -175,6 +175,7 @@ async def test_a_former_member_who_has_sent_later_messages_gets_no_warning_and_n
         for program in programs:
             await program.expect({"news": ["first"]})
             await program.client.send("news", ChannelType.INFO, "later")
+            await until(lambda client=program.client: client.positions["news", ChannelType.INFO] > 1)
             await program.leave()
             await program.come_back()
         await admin.create_channel("g", subscribers=UIDS)
