@@ -281,7 +281,11 @@ class ReceiveBuffer:
             del self._commands[next(iter(self._commands))]
 
     def knows_command(self, message_id: int) -> bool:
-        return message_id in self._commands or message_id in self._held_commands
+        return message_id in self._commands or self.holds_command(message_id)
+
+    def holds_command(self, message_id: int) -> bool:
+        """Whether a command has arrived live since the login, and waits until the missed ones are fetched."""
+        return message_id in self._held_commands
 
     def release_commands(self) -> None:
         """Queue the live command messages that were held back after a login, once the missed ones are fetched."""
@@ -319,7 +323,7 @@ class ReceiveBuffer:
 
         begins: start the channel if it has no position yet.
         """
-        if begins and channel.order.position is None and channel.lost is None and not self.awaits_positions:
+        if begins and channel.needs_start and not self.awaits_positions:
             released = channel.order.start()
         self._held_count += channel.order.held_count - channel.held_count
         channel.held_count = channel.order.held_count
