@@ -24,8 +24,9 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.errors import SearchIncomplete, Unavailable
 from wukong.search.indexer import Indexer
-from wukong.search.messages import STATE_FILE, StreamingRequest
+from wukong.search.messages import StreamingRequest
 from wukong.search.process_client import SearchProcess
+from wukong.store.own_files import INDEX_STATE_FILE
 from wukong.util.clock import SystemClock
 from wukong.util.tasks import cancel_and_wait
 
@@ -105,7 +106,7 @@ class SearchEnvironment:
         for number in range(40):
             await self.stack.execute(f"tick{number}", SetToken(f"tick{number}", 0, b"h", 1))
         self.feed._feed.needs_work.set()
-        state_file, now_s = self.folder / STATE_FILE, self.stack.clock.ms // 1000
+        state_file, now_s = self.folder / INDEX_STATE_FILE, self.stack.clock.ms // 1000
         await until(lambda: min(json.loads(state_file.read_text())["since"], default=0) >= now_s)
 
     def words_on_disk(self, words: list[str]) -> list[str]:

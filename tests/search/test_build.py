@@ -21,7 +21,8 @@ from wukong.channel.schema.rows import Settings
 from wukong.errors import SearchIncomplete
 from wukong.search import build, indexer
 from wukong.search.index import FORMAT
-from wukong.search.messages import STATE_FILE, SearchQuery
+from wukong.search.messages import SearchQuery
+from wukong.store.own_files import INDEX_STATE_FILE
 from wukong.util import supervisor
 from wukong.util.tasks import cancel_and_wait
 from wukong.util.work_queue import TimeSlice
@@ -144,7 +145,7 @@ async def test_an_unfinished_index_has_a_format_that_version_0_9_rejects(env: Se
     await env.import_texts(GROUPS[0], [(days, "noon") for days in AGES_DAYS])
 
     def stored() -> dict:
-        return json.loads((env.folder / STATE_FILE).read_text())
+        return json.loads((env.folder / INDEX_STATE_FILE).read_text())
 
     await build_passes(env, gate, 2)
     await until(lambda: stored()["since"])

@@ -13,8 +13,9 @@ from wukong.channel.commands import EraseMessages, PutChannel, TrimMessages
 from wukong.channel.schema.formats import CHANGES_FORMAT
 from wukong.channel.schema.rows import Settings
 from wukong.search import indexer, purge
-from wukong.search.messages import STATE_FILE, DeleteMessages, RewriteRequest, SearchQuery
+from wukong.search.messages import DeleteMessages, RewriteRequest, SearchQuery
 from wukong.search.process_client import SearchProcess
+from wukong.store.own_files import INDEX_STATE_FILE
 from wukong.util import supervisor
 from wukong.util.tasks import cancel_and_wait
 
@@ -185,7 +186,7 @@ async def test_a_log_format_without_a_feed_of_changes_gets_a_new_index(tmp_path)
         for word in ("erased", "kept"):
             await site.send(GROUP, "u0", f"noon {word}")
         await site.until_found([(GROUP.id, 2), (GROUP.id, 1)], "noon")
-        await until(lambda: json.loads((site.folder / STATE_FILE).read_text())["since"])
+        await until(lambda: json.loads((site.folder / INDEX_STATE_FILE).read_text())["since"])
         await site.commit()
         async with site.outage():
             await site.stack.execute(GROUP.id, EraseMessages(GROUP, False, "u0", [1]))

@@ -12,6 +12,7 @@ from typing import Final
 
 SEARCH_FOLDER: Final = "search"
 INDEX_STATE_FILE: Final = "wukong.json"
+"""In the search index's directory: its format and its checkpoint. An index without this file is deleted."""
 INDEX_SCRATCH_FOLDER: Final = "rewriting"
 LOGIN_FILE: Final = re.compile(r"\d{15}\.jsonl")
 _INDEX_FILE: Final = re.compile(
