@@ -228,6 +228,8 @@ async def test_commands_that_arrive_while_the_old_ones_are_discarded_are_deliver
     async with asyncio.TaskGroup() as tasks:
         recovery.attach(tasks)
         await recovery.load_positions()
+    # The catch-up adds the unconfirmed commands before it releases the live ones.
+    buffer.add(("g", GROUP, True), as_message(server.channel("g", GROUP).commands[-1], "g", GROUP), 0)
     buffer.release_commands()
     assert [delivery.message.message_seq for _, delivery in buffer._ready] == [4, 5, 6]
 

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import shutil
 from collections import defaultdict
+from types import SimpleNamespace
 
 import pytest
 
@@ -37,6 +38,8 @@ class Program:
         options = {"calls": "calls" in self.uid, "token": sign_token(SECRET, self.uid), **self.saved}
         if "http" in self.uid:
             options["sync"] = options["changes"] = HttpSyncProvider(self.admin, self.uid)
+        if "wrapped" in self.uid:
+            options["sync"] = SimpleNamespace(channels=options["sync"].channels, pull=options["sync"].pull)
         self.client = await connect(self.address, self.uid, backoff=QUICK, gap_wait_s=0, retry_first=True, **options)
         self.reader = asyncio.create_task(self.read())
         await self.client.wait_for(State.SYNCED)
@@ -75,9 +78,9 @@ UIDS = ("plain", "calls", "http", "calls-resumes", "http-resumes")
 
 
 @contextlib.asynccontextmanager
-async def running_programs(admin, node):
+async def running_programs(admin, node, uids=UIDS):
     async with contextlib.AsyncExitStack() as stack:
-        programs = [Program(uid, admin, node) for uid in UIDS]
+        programs = [Program(uid, admin, node) for uid in uids]
         for program in programs:
             await program.start()
             stack.push_async_callback(program.stop)
@@ -167,8 +170,9 @@ async def test_new_messages_arrive_after_a_disk_snapshot_and_a_restore_then_rais
 
 
 async def test_a_former_member_who_has_sent_later_messages_gets_no_warning_and_no_duplicate(node, caplog):
-    async with AdminClient(node.http_url, TOKEN) as admin, running_programs(admin, node) as programs:
-        await admin.create_channel("news", ChannelType.INFO, subscribers=UIDS)
+    uids = (*UIDS, "wrapped-http-resumes")
+    async with AdminClient(node.http_url, TOKEN) as admin, running_programs(admin, node, uids) as programs:
+        await admin.create_channel("news", ChannelType.INFO, subscribers=uids)
         await admin.send_message("news", ChannelType.INFO, "first", from_uid="x", client_msg_no="first")
         # This keeps the members' conversations, which end here.
         await admin.remove_all_subscribers("news", ChannelType.INFO)
@@ -178,7 +182,7 @@ async def test_a_former_member_who_has_sent_later_messages_gets_no_warning_and_n
             await until(lambda client=program.client: client.positions["news", ChannelType.INFO] > 1)
             await program.leave()
             await program.come_back()
-        await admin.create_channel("g", subscribers=UIDS)
+        await admin.create_channel("g", subscribers=uids)
         last = await write(admin, "last", {"g": 1})
         for program in programs:
             await program.expect(last)

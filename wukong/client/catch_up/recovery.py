@@ -25,7 +25,6 @@ from wukong.client.sync import (
     ChannelHead,
     CommandProvider,
     ExactHead,
-    HttpSyncProvider,
     PartOfPage,
     SyncProvider,
     TemporaryRefusal,
@@ -104,11 +103,10 @@ class Recovery:
 
     async def _list_channels(self, provider: SyncProvider) -> Sequence[ChannelHead]:
         heads = list(await provider.channels())
-        if isinstance(provider, HttpSyncProvider):
-            for index, head in enumerate(heads):
-                channel = self.buffer.channels.get((head.channel_id, head.channel_type, False))
-                if channel is not None and head.last_seq < channel.checkpoint.position:
-                    heads[index] = await provider.recheck_head(head, channel.checkpoint.position)
+        for index, head in enumerate(heads):
+            channel = self.buffer.channels.get((head.channel_id, head.channel_type, False))
+            if channel and head.last_seq < channel.checkpoint.position and isinstance(head, ExactHead) and head.source:
+                heads[index] = await head.source.recheck_head(head, channel.checkpoint.position)
         return heads
 
     def _start_listed(self, head: ChannelHead, position: int) -> None:
@@ -130,10 +128,13 @@ class Recovery:
         while count <= COMMANDS_LIMIT_COUNT:
             rows = await provider.commands(PAGE_COUNT)
             # With calls, the client is logged in, and a steady stream of new commands would never end this loop.
-            old_ids = [row.message_id for row in rows if not self.buffer.holds_command(row.message_id)]
-            for message_id in old_ids:
-                self.buffer.remember_command(message_id)
-            if not old_ids or not _may_have_more_commands(rows):
+            new_rows = [row for row in rows if self.buffer.holds_command(row.message_id)]
+            # Once they are confirmed, the catch-up would deliver later commands before these.
+            for row in new_rows:
+                self.buffer.add((row.channel_id, row.channel_type, True), row, 0)
+            for row in rows:
+                self.buffer.remember_command(row.message_id)
+            if len(new_rows) == len(rows) or not _may_have_more_commands(rows):
                 return
             try:
                 await provider.commands_taken(max(row.message_seq for row in rows))
