@@ -322,7 +322,9 @@ async def test_unread_chats_beyond_the_limit_arrive_and_an_old_chat_returns_with
 
 
 async def test_the_catch_up_and_the_applications_calls_wait_for_the_rate_limit(tmp_path: Path) -> None:
-    with running(tmp_path, SETTINGS, changed("wukong.limits.CALL_UNITS_AT_ONCE", 3)) as node:
+    # With the usual rate, a slow machine would make these calls without reaching the limit.
+    limit = changed("wukong.limits.CALL_UNITS_AT_ONCE", 3) + changed("wukong.limits.CALL_UNITS_PER_SECOND", 2)
+    with running(tmp_path, SETTINGS, limit) as node:
         async with scene_on(node) as scene:
             for number in range(25):
                 await scene.new_group(str(number))

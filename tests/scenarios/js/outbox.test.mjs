@@ -187,9 +187,10 @@ describe("the outbox", { concurrency: 4 }, () => {
     await post(team, ann, "tree");
     const client = await logIn(ann);
     const chat = teamOf(client);
-    const loseAnswer = async (action, isDone) => {
+    const loseAnswer = async (call, action, isDone) => {
       await client.refresh();
-      client.network.drops = () => true;
+      // If background calls lost their answers earlier, the action would wait behind them.
+      client.network.drops = () => client.network.calls.includes(call);
       const done = action();
       await until(isDone);
       await post(team, ben, "meanwhile");
@@ -199,11 +200,13 @@ describe("the outbox", { concurrency: 4 }, () => {
     };
     const readFirst = async () => (await callAs(ann, "history", team)).messages[0];
     await loseAnswer(
+      "edit",
       () => chat.edit(chat.lastMessage, "three"),
       async () => (await readFirst()).version,
     );
     assert.equal(Number((await readFirst()).version), 1);
     await loseAnswer(
+      "set_chat",
       () => chat.delete(),
       async () => !(await readEntry(ann, team)),
     );
