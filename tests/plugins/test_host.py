@@ -30,7 +30,7 @@ async def test_a_plugin_that_disconnects_while_an_older_one_stops_does_not_count
         find_by_pid=lambda pid: newer,
         programs_of=lambda no: [older],
         retire=retire,
-        record_connected=lambda program, no: None,
+        record_connected=lambda program, connection: None,
     )
     info = schema.PluginInfo("words", "words.wkp", ["Route"], "1", 1)
     host.handle_request(connection, framing.Frame(framing.REQUEST, 2, schema.START, body=protobuf.encode(info)))

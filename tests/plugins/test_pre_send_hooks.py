@@ -213,3 +213,23 @@ async def test_a_message_that_crashes_a_plugin_is_refused_and_the_plugin_restart
             with suppress(HookFailed):
                 decision = await env.ask(b'{"do":"die"}')
     assert decision.reason == 15
+
+
+async def test_a_plugin_restarts_without_a_pause_if_its_exit_is_noticed_before_its_closed_connection(
+    quick_starts: None, env: HookEnvironment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(programs, "_RESTART_PAUSES_S", (3_600,))
+    env.configure()
+    install_fake_plugin(env.folder)
+    await env.until_followed()
+    check = asyncio.ensure_future(env.ask(b'{"do":"hang"}'))
+    await until(lambda: env.connection.unanswered_sends)
+    supervisor = env.plugins._host._programs
+    program = supervisor.find_by_pid(env.connection.pid)
+    # The event loop doesn't run between these steps.
+    program.kill()
+    program.process.wait()
+    supervisor._supervise(program)
+    with pytest.raises(HookFailed):
+        await check
+    assert await env.ask(b"good") == Decision()

@@ -104,7 +104,7 @@ class PluginHost:
             return
         program = self._programs.find_by_pid(connection.pid)
         if program is not None:
-            self._programs.record_connected(program, info.no)
+            self._programs.record_connected(program, connection)
             # The node finds the file by this name later, and a wrapper script or a link would report another.
             info = replace(info, name=program.path.name)
         self._owner.on_identified(info)
@@ -137,8 +137,6 @@ class PluginHost:
     def handle_disconnect(self, connection: PluginConnection) -> None:
         if self._plugins.get(connection.plugin) is connection:
             del self._plugins[connection.plugin]
-            if connection.unanswered_sends and (program := self._programs.find_by_pid(connection.pid)) is not None:
-                program.has_failed_on_message = program.is_ready
             self._owner.on_disconnected(connection.plugin)
 
     def handle_freeze(self, connection: PluginConnection) -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import IO, Final, Protocol
 
 from wukong.errors import describe_error
+from wukong.plugins.connections import PluginConnection
 from wukong.plugins.launch import CANNOT_RUN
 from wukong.util.tasks import TaskSet
 
@@ -52,12 +53,17 @@ class Program:
     """A newer program has connected as the same plugin."""
     is_ready: bool = False
     """The plugin has finished its setup."""
-    has_failed_on_message: bool = False
-    """Its process has ended while it checked a message. It restarts without a pause, because other senders wait."""
+    connection: PluginConnection | None = None
+    """The latest one of its process, even if it is closed."""
     started_at: float = 0.0
     restart_at: float = 0.0
     failures: int = 0
     """In a row."""
+
+    @property
+    def is_checking_message(self) -> bool:
+        """If its process ends now, it restarts without a pause, because other senders wait."""
+        return self.is_ready and self.connection is not None and self.connection.unanswered_sends > 0
 
     def is_older(self, other: "Program") -> bool:
         return self.file_version < other.file_version
@@ -183,8 +189,8 @@ class PluginPrograms:
             if not program.is_ready and program.plugin and now > program.started_at + READY_TIMEOUT_S:
                 self.mark_ready(program)
             return
-        has_worked = program.has_failed_on_message or now > program.started_at + _RESTART_PAUSES_S[-1]
-        program.process, program.is_ready, program.has_failed_on_message = None, False, False
+        has_worked = program.is_checking_message or now > program.started_at + _RESTART_PAUSES_S[-1]
+        program.process, program.is_ready, program.connection = None, False, None
         program.failures = 0 if has_worked else program.failures + 1
         is_foreign = code == CANNOT_RUN and not program.plugin
         self._schedule_restart(
@@ -232,9 +238,9 @@ class PluginPrograms:
             program.problem = problem
             self._owner.on_program_problem(program.path.name, problem)
 
-    def record_connected(self, program: Program, plugin: str) -> None:
-        """Record the name under which a program connected, and clear its problem."""
-        program.plugin = plugin
+    def record_connected(self, program: Program, connection: PluginConnection) -> None:
+        """Record a program's connection and the name under which it connected, and clear its problem."""
+        program.connection, program.plugin = connection, connection.plugin
         self._set_problem(program, "")
 
     def mark_ready(self, program: Program) -> None:
