@@ -239,7 +239,9 @@ def test_a_long_host_name_works(server: Server, existing: str) -> None:
 
 def test_without_the_stream_module_only_tcp_is_left_out(server: Server) -> None:
     server.write("modules-enabled/50-stream.conf", "")
-    assert any("libnginx-mod-stream" in note for note in server.succeed()["notes"])
+    token_note, stream_note, *_ = server.succeed()["notes"]
+    assert "managerToken is NOT SET" in token_note
+    assert "libnginx-mod-stream" in stream_note
     with server.running():
         assert server.get(HOST) == OURS
 

@@ -62,7 +62,7 @@ class Program:
 
     @property
     def is_checking_message(self) -> bool:
-        """If its process ends now, it restarts without a pause, because other senders wait."""
+        """Whether a check is unanswered. If the process ends then, it restarts at once, because other senders wait."""
         return self.is_ready and self.connection is not None and self.connection.unanswered_sends > 0
 
     def is_older(self, other: "Program") -> bool:

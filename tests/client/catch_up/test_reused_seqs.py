@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import pickle
 import shutil
 from collections import defaultdict
 from types import SimpleNamespace
@@ -247,3 +248,14 @@ async def test_the_ordinary_life_of_a_cluster_causes_no_warning_and_no_duplicate
                         fetched = {} if program.uid == "plain" else missed
                         await program.expect({chat: fetched.get(chat, []) + live[chat] for chat in live})
     assert WARNING not in caplog.text
+
+
+async def test_pickled_heads_do_not_contain_the_providers_token(node):
+    async with AdminClient(node.http_url, TOKEN) as admin:
+        await admin.create_channel("g", subscribers=["ann"])
+        await write(admin, "first", {"g": 1})
+        heads = await HttpSyncProvider(admin, "ann").channels()
+    assert ("g", ChannelType.GROUP, 1) in [(head.channel_id, head.channel_type, head.last_seq) for head in heads]
+    stored = pickle.dumps(heads)
+    assert TOKEN.encode() not in stored
+    assert pickle.loads(stored) == heads

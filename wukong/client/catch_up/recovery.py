@@ -129,7 +129,7 @@ class Recovery:
             rows = await provider.commands(PAGE_COUNT)
             # With calls, the client is logged in, and a steady stream of new commands would never end this loop.
             new_rows = [row for row in rows if self.buffer.holds_command(row.message_id)]
-            # Once they are confirmed, the catch-up would deliver later commands before these.
+            # Deliver the new commands now. The catch-up won't fetch them again, so later ones would overtake them.
             for row in new_rows:
                 self.buffer.add((row.channel_id, row.channel_type, True), row, 0)
             for row in rows:
