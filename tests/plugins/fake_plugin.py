@@ -1,6 +1,7 @@
 """A fake plugin for tests, as a Python program that `install_fake_plugin` writes.
 
-It does what the payload {"do": ...} of a message asks for, and writes what it was told into a file beside it.
+It does what the payload {"do": ...} of a message asks for, and writes what it was told into a file beside it. Like
+WuKongIM's word filter, it allows every message until its setup has ended or its configuration is updated.
 """
 
 import sys
@@ -31,7 +32,8 @@ def install_fake_plugin(
     """Write the program into the plugins' directory.
 
     `settings` are `setup_s` and `stop_s`, the durations of setup and stop, and `fields` of the configuration, as
-    (name, type).
+    (name, type). `ready_line` is "never" or "early", which is before the start request, as after a slow constructor.
+    The setup doesn't end while the directory contains a file named `hold`.
     """
     folder.mkdir(parents=True, exist_ok=True)
     path = folder / f"{file or no}.wkp"
@@ -75,6 +77,7 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
     lock = threading.Lock()
     answers: dict[int, Frame] = {}
     came = threading.Condition()
+    has_word_list = threading.Event()
 
     def write(frame: Frame) -> None:
         with lock:
@@ -104,12 +107,18 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
             time.sleep(0.1)
 
     def start() -> None:
+        if settings.get("ready_line") == "early":
+            print("auth success", flush=True)
         template = schema.ConfigTemplate([schema.ConfigField(*each, each[0]) for each in settings.get("fields", ())])
         info = schema.PluginInfo(no, Path(sys.argv[0]).name, list(methods), "1", priority, config_template=template)
         started = protobuf.decode(ask(2, schema.START, info).body, schema.Started)
         record("started", started.node_id, started.success, started.config.decode())
         time.sleep(float(settings.get("setup_s", 0)))
-        print("auth success", flush=True)
+        while Path("hold").exists():
+            time.sleep(0.01)
+        has_word_list.set()
+        if "ready_line" not in settings:
+            print("auth success", flush=True)
 
     def act(frame: Frame) -> None:
         answer: bytes | None = b""
@@ -120,6 +129,7 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
             os._exit(0)
         elif frame.path == schema.CONFIG_UPDATE:
             record("config", frame.body.decode())
+            has_word_list.set()
         elif frame.path == schema.PERSIST_AFTER:
             for each in protobuf.decode(frame.body, schema.MessageBatch).messages:
                 do(each.payload)
@@ -144,6 +154,8 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
 
     def check_message(packet: schema.SendPacket) -> bytes:
         do(packet.payload)
+        if not has_word_list.is_set():
+            return protobuf.encode(packet)
         if b"bad" in packet.payload:
             packet.reason = 13
         packet.payload = packet.payload.replace(b"damn", b"****")

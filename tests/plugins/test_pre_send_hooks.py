@@ -1,6 +1,7 @@
 """Plugins as pre-send hooks."""
 
 import asyncio
+import logging
 import os
 import signal
 from collections.abc import AsyncIterator
@@ -14,6 +15,7 @@ from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
 from tests.pre_send_hooks.fake_hooks import make_request
 from tests.support.waiting import until
 from wukong.api.monitoring.pre_send_hook_log import find_absent_plugins
+from wukong.channel.commands import PutPlugin
 from wukong.config.pre_send_hooks import PreSendHookConfig
 from wukong.plugins import connections, pre_send_hooks, programs, service
 from wukong.plugins.connections import PluginConnection
@@ -39,6 +41,15 @@ class HookEnvironment(PluginEnvironment):
         self.chain.configure({plugin: HookConfig(0, timeout_ms, refuses, frozenset(), includes_api=False)})
         self.plugin_hooks.update()
 
+    async def until_setting_up(self, starts_count: int = 1) -> None:
+        await until(lambda: sum(line.startswith("started") for line in recorded_lines(self.folder)) == starts_count)
+
+    def hold_setup(self) -> Path:
+        """Keep plugins in their setup until the returned file is deleted."""
+        self.folder.mkdir(exist_ok=True)
+        (hold := self.folder / "hold").touch()
+        return hold
+
     def absent(self, plugin: str = "probe") -> dict[str, bool]:
         return find_absent_plugins(self.chain, [PreSendHookConfig(plugin=plugin)])
 
@@ -63,7 +74,7 @@ async def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[
 
 async def test_a_plugin_changes_and_refuses_messages(env: HookEnvironment) -> None:
     install_fake_plugin(env.folder)
-    await until(lambda: env.names)
+    await env.until_followed()
     assert await env.ask(b"good") == Decision()
     assert await env.ask(b"damn it") == Decision(b"**** it")
     assert (await env.ask(b"bad")).reason == 13
@@ -116,6 +127,20 @@ async def test_a_plugin_that_answers_too_late_is_not_restarted(env: HookEnvironm
     assert env.connection is connection
 
 
+async def test_a_check_in_progress_gets_its_whole_timeout_before_a_silent_plugin_is_restarted(
+    env: HookEnvironment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(connections, "FROZEN_S", 0)
+    env.configure()
+    install_fake_plugin(env.folder)
+    await env.until_followed()
+    abandoned = asyncio.ensure_future(env.ask(b'{"do":"hang"}'))
+    slow = asyncio.ensure_future(env.ask(b'{"do":"think","content":"bad"}'))
+    await until(lambda: env.connection.unanswered_sends == 2 or slow.done())
+    abandoned.cancel()
+    assert (await slow).reason == 13
+
+
 async def test_the_hook_stays_while_a_plugin_restarts(env: HookEnvironment) -> None:
     install_fake_plugin(env.folder)
     await until(lambda: env.names)
@@ -153,7 +178,7 @@ async def test_a_broken_plugin_holds_messages_back_only_while_it_is_required(
 ) -> None:
     env.configure(timeout_ms=10)
     path = install_fake_plugin(env.folder)
-    await until(lambda: env.names)
+    await env.until_followed()
     assert env.absent() == {}
     path.chmod(0o600)
     await until(lambda: not env.plugins.running)
@@ -233,3 +258,87 @@ async def test_a_plugin_restarts_without_a_pause_if_its_exit_is_noticed_before_i
     with pytest.raises(HookFailed):
         await check
     assert await env.ask(b"good") == Decision()
+
+
+async def assert_a_message_waits_for_the_setup(env: HookEnvironment, hold: Path) -> None:
+    env.configure(timeout_ms=50)
+    with pytest.raises(HookFailed):
+        await env.ask(b"bad")
+    assert "has not finished its setup" in env.chain.hooks[0].last_error
+    assert env.absent() == {"probe": True}
+    env.configure()
+    check = asyncio.ensure_future(env.ask(b"bad"))
+    await asyncio.to_thread(hold.unlink)
+    assert (await check).reason == 13
+
+
+async def test_a_required_plugin_gets_no_message_during_its_setup_also_after_a_crash(
+    quick_starts: None, env: HookEnvironment, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(programs, "_RESTART_PAUSES_S", (0,))
+    caplog.set_level(logging.INFO)
+    env.configure()
+    hold = env.hold_setup()
+    install_fake_plugin(env.folder)
+    await env.until_setting_up()
+    assert 'the plugin probe: until it prints "auth success", or else for 60 s' in caplog.text
+    await assert_a_message_waits_for_the_setup(env, hold)
+
+    env.hold_setup()
+    os.kill(env.connection.pid, signal.SIGKILL)
+    await env.until_setting_up(2)
+    await assert_a_message_waits_for_the_setup(env, hold)
+
+
+async def test_an_older_file_that_takes_over_again_gets_no_message_during_its_setup(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    env.configure()
+    os.utime(install_fake_plugin(env.folder / "away", file="old"), (1, 1))
+    (env.folder / "away/old.wkp").rename(env.folder / "old.wkp")
+    await env.until_followed()
+    newer = install_fake_plugin(env.folder, file="new")
+    await env.until_setting_up(2)
+    hold = env.hold_setup()
+    newer.unlink()
+    await env.until_setting_up(3)
+    await assert_a_message_waits_for_the_setup(env, hold)
+
+
+async def test_a_plugin_gets_messages_during_its_setup_only_while_it_is_not_required(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    env.configure(refuses=False)
+    hold = env.hold_setup()
+    install_fake_plugin(env.folder)
+    await env.until_setting_up()
+    assert await env.ask(b"bad") == Decision()
+    env.configure()
+    assert env.absent() == {"probe": True}
+    env.configure(refuses=False)
+    assert (await env.ask(b"bad"), env.chain.hooks[0].last_error) == (Decision(), "")
+    await assert_a_message_waits_for_the_setup(env, hold)
+
+
+async def test_a_required_plugin_without_a_ready_line_gets_messages_after_a_time_limit(
+    quick_starts: None, env: HookEnvironment, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    env.configure()
+    install_fake_plugin(env.folder, ready_line="never")
+    await env.until_setting_up()
+    assert env.absent() == {"probe": True}
+    monkeypatch.setattr(programs, "READY_TIMEOUT_S", 0)
+    assert await env.ask(b"good") == Decision()
+    assert 'the plugin probe has not printed "auth success" within 0 s' in caplog.text
+
+
+async def test_a_required_plugin_whose_ready_line_is_early_gets_its_configuration_before_any_message(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    await env.stack.node.execute(0, PutPlugin(0, "probe", b'{"words":"bad"}'))
+    env.configure()
+    env.hold_setup()
+    install_fake_plugin(env.folder, ready_line="early")
+    await until(lambda: env.names)
+    assert (await env.ask(b"bad")).reason == 13
+    assert recorded_lines(env.folder).count('config {"words":"bad"}') == 1

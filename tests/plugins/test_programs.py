@@ -42,9 +42,19 @@ async def test_the_output_of_a_plugin_is_read_after_stderr_is_gone(
     programs = PluginPrograms(tmp_path, owner, AsyncMock())
     program = Program(tmp_path / "a.wkp", (0, 0, 0, 0))
     program.plugin = "a"
+    program.process = Mock(stdout=io.BytesIO(b"hello\nauth success\n"))
     with monkeypatch.context() as patch:
         patch.setattr(os, "write", gone)
-        output = io.BytesIO(b"hello\nauth success\n")
-        await asyncio.to_thread(programs._copy_output, program, output, asyncio.get_running_loop())
+        await asyncio.to_thread(programs._copy_output, program, program.process, asyncio.get_running_loop())
     await asyncio.sleep(0)
     owner.on_ready.assert_called_once_with("a")
+
+
+async def test_the_ready_line_of_an_ended_process_does_not_count_for_the_next_one(tmp_path: Path) -> None:
+    owner = Mock()
+    program = Program(tmp_path / "a.wkp", (0, 0, 0, 0), process=Mock(), plugin="a")
+    ended = Mock(stdout=io.BytesIO(b"auth success\n"))
+    PluginPrograms(tmp_path, owner, AsyncMock())._copy_output(program, ended, asyncio.get_running_loop())
+    await asyncio.sleep(0)
+    assert not program.is_ready
+    owner.on_ready.assert_not_called()

@@ -52,7 +52,7 @@ class PluginConnection(asyncio.Protocol):
         self._request_numbers = itertools.count(1)
         self._send_numbers = itertools.count(_FIRST_SEND_NUMBER)
         # Runs while no Send has been answered since one timed out.
-        self._freeze_timer: asyncio.TimerHandle | None = None
+        self._freeze_timer: asyncio.Task[None] | None = None
         self._responses: dict[int, asyncio.Future[Frame]] = {}
         self._transport: asyncio.Transport | None = None
         # The name that the plugin connects with; empty before.
@@ -104,7 +104,11 @@ class PluginConnection(asyncio.Protocol):
             self._freeze_timer.cancel()
             self._freeze_timer = None
 
-    def _on_freeze(self) -> None:
+    async def _detect_freeze(self) -> None:
+        await asyncio.sleep(FROZEN_S)
+        # The checks in progress get their whole timeout, which may be longer.
+        if checks := [future for number, future in self._responses.items() if number >= _FIRST_SEND_NUMBER]:
+            await asyncio.wait(checks)
         self._freeze_timer = None
         self._host.handle_freeze(self)
 
@@ -138,7 +142,7 @@ class PluginConnection(asyncio.Protocol):
         finally:
             del self._responses[number]
             if is_send and future.cancelled() and self._freeze_timer is None and not self.is_closed:
-                self._freeze_timer = loop.call_later(FROZEN_S, self._on_freeze)
+                self._freeze_timer = loop.create_task(self._detect_freeze())
         if frame.status != framing.OK:
             raise PluginCallFailed(frame.body.decode(errors="replace") or f"status {frame.status}")
         return frame.body

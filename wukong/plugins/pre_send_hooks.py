@@ -2,19 +2,24 @@
 
 A plugin is *required* if `wukong.beforeSend` lists it with `onFailure: refuse`, it has connected before, and this node
 has its file. The hook of a required plugin stays while the plugin is disconnected, so nothing is stored unchecked.
+Messages also wait for its setup, because a filter that lacks its configuration may allow everything.
 """
 
+import logging
 from typing import Final
 
 from wukong.channel.permissions import SUCCESS
 from wukong.plugins import schema
 from wukong.plugins.framing import PluginCallFailed
+from wukong.plugins.programs import READY_OUTPUT, READY_TIMEOUT_S
 from wukong.plugins.schema import Connection, PluginInfo, SendPacket
 from wukong.plugins.service import SEND, Plugins
 from wukong.pre_send_hooks.hook import PreSendHook
 from wukong.pre_send_hooks.messages import HookFailed, HookRequest, HookResult
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.util.clock import Clock
+
+log = logging.getLogger(__name__)
 
 RECONNECT_TIMEOUT_S: Final = 10.0
 """How long the hook of a disconnected plugin stays, unless it is required. Then messages are stored without it."""
@@ -63,12 +68,15 @@ class PluginHooks:
         plugins.on_plugin_connected = self._connect
         plugins.on_plugin_disconnected.append(lambda plugin: self._disconnect(plugin, RECONNECT_TIMEOUT_S))
         plugins.on_plugin_deleted = lambda plugin: self._disconnect(plugin, 0.0)
-        plugins.on_poll = self.update
+        plugins.on_poll = plugins.on_plugin_ready = self.update
+        plugins.is_required = self._is_required
 
     def update(self) -> None:
         """Add the hooks of required plugins that are disconnected, and remove those of others whose time is up.
 
         Call it whenever `wukong.beforeSend` has been applied, at start before clients can send."""
+        for plugin in self._plugins.running:
+            self._update_readiness(plugin)
         absent = [name for name in self._hooks.required_names() if name not in self._plugins.running]
         required = {name: info for name in absent if (info := self._plugins.find_installed(name)) is not None}
         for plugin, info in required.items():
@@ -84,9 +92,28 @@ class PluginHooks:
             self._remove(info.no)
             return
         self._remove_at.pop(info.no, None)
-        hook = self._add(info)
-        hook.reset_failures()
-        hook.is_connected.set()
+        self._add(info)
+        self._update_readiness(info.no)
+        if self._is_required(info.no):
+            log.info(
+                'messages wait for the setup of the plugin %s: until it prints "%s", or else for %g s',
+                info.no,
+                READY_OUTPUT,
+                READY_TIMEOUT_S,
+            )
+
+    def _is_required(self, plugin: str) -> bool:
+        return plugin in self._by_plugin and plugin in self._hooks.required_names()
+
+    def _update_readiness(self, plugin: str) -> None:
+        """Let a connected plugin check messages, unless it is required and still sets itself up."""
+        if (hook := self._by_plugin.get(plugin)) is None:
+            return
+        if self._is_required(plugin) and not self._plugins.running[plugin].is_ready.is_set():
+            hook.is_connected.clear()
+        elif not hook.is_connected.is_set():
+            hook.reset_failures()
+            hook.is_connected.set()
 
     def _disconnect(self, plugin: str, timeout_s: float) -> None:
         if (hook := self._by_plugin.get(plugin)) is not None:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, Final, Protocol
+from typing import Final, Protocol
 
 from wukong.errors import describe_error
 from wukong.plugins.connections import PluginConnection
@@ -29,7 +29,7 @@ READY_TIMEOUT_S: Final = 60.0
 """After this long a connected plugin counts as ready, whatever it has printed."""
 CONNECT_TIMEOUT_S: Final = 10.0
 _RESTART_PAUSES_S: Final = (1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 60.0)
-_READY_OUTPUT: Final = b"auth success"
+READY_OUTPUT: Final = "auth success"
 """The plugins' library prints this after a plugin's setup. Nothing on the socket reports it."""
 _LINE_BYTES: Final = 65_536
 _STDERR: Final = 2
@@ -187,7 +187,13 @@ class PluginPrograms:
             if not program.plugin and now > program.started_at + CONNECT_TIMEOUT_S:
                 self._set_problem(program, f"the plugin process has not connected within {CONNECT_TIMEOUT_S:g} s")
             if not program.is_ready and program.plugin and now > program.started_at + READY_TIMEOUT_S:
-                self.mark_ready(program)
+                log.warning(
+                    'the plugin %s has not printed "%s" within %g s; assuming that its setup has ended',
+                    program.plugin,
+                    READY_OUTPUT,
+                    READY_TIMEOUT_S,
+                )
+                self._mark_ready(program, program.process)
             return
         has_worked = program.is_checking_message or now > program.started_at + _RESTART_PAUSES_S[-1]
         program.process, program.is_ready, program.connection = None, False, None
@@ -201,7 +207,7 @@ class PluginPrograms:
         """Start a plugin's process, or schedule a retry if that fails. Call it from the main thread only.
 
         The kernel kills the process when the calling thread ends."""
-        program.started_at = time.monotonic()
+        program.started_at, program.is_ready = time.monotonic(), False
         if not os.access(program.path, os.X_OK):
             program.failures += 1
             self._schedule_restart(program, f"it is not executable; run chmod +x {program.path}")
@@ -225,7 +231,7 @@ class PluginPrograms:
             program.failures += 1
             self._schedule_restart(program, f"it cannot be started: {describe_error(error)}")
             return
-        arguments = program, program.process.stdout, asyncio.get_running_loop()
+        arguments = program, program.process, asyncio.get_running_loop()
         threading.Thread(target=self._copy_output, args=arguments, daemon=True).start()
 
     def _schedule_restart(self, program: Program, problem: str) -> None:
@@ -243,23 +249,25 @@ class PluginPrograms:
         program.connection, program.plugin = connection, connection.plugin
         self._set_problem(program, "")
 
-    def mark_ready(self, program: Program) -> None:
+    def _mark_ready(self, program: Program, process: subprocess.Popen[bytes]) -> None:
         """Let a plugin get messages and requests, once its output reports the end of its setup, or after 60 s."""
-        if not program.is_ready:
+        # The output of a process can arrive after its end, and says nothing about the next process.
+        if program.process is process and not program.is_ready:
             program.is_ready = True
             self._owner.on_ready(program.plugin)
 
-    def _copy_output(self, program: Program, output: IO[bytes] | None, loop: asyncio.AbstractEventLoop) -> None:
+    def _copy_output(self, program: Program, process: subprocess.Popen[bytes], loop: asyncio.AbstractEventLoop) -> None:
         """Copy a plugin's output to the server's stderr. Runs in a thread: a slow reader must not block the loop."""
+        output = process.stdout
         assert output is not None
         while line := output.readline(_LINE_BYTES):
             # If the terminal behind stderr is gone, go on reading: a plugin with a full pipe would block. Not through
             # sys.stderr: Python aborts at exit if a daemon thread holds its lock.
             with suppress(OSError):
                 os.write(_STDERR, line)
-            if not program.is_ready and _READY_OUTPUT in line:
+            if not program.is_ready and READY_OUTPUT.encode() in line:
                 with suppress(RuntimeError):  # the loop is closed: the server stops
-                    loop.call_soon_threadsafe(self.mark_ready, program)
+                    loop.call_soon_threadsafe(self._mark_ready, program, process)
         output.close()
 
     async def stop(self, program: Program) -> None:

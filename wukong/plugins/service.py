@@ -5,6 +5,7 @@ import logging
 import os
 import time
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
@@ -22,7 +23,7 @@ from wukong.plugins.feeder import MessageFeeder, PoisonTracker
 from wukong.plugins.framing import PluginCallFailed
 from wukong.plugins.host import CallHandler, PluginHost
 from wukong.plugins.install import install_plugins
-from wukong.plugins.programs import find_programs
+from wukong.plugins.programs import READY_TIMEOUT_S, find_programs
 from wukong.plugins.schema import PluginInfo
 from wukong.util.tasks import cancel_and_wait, do_nothing
 
@@ -32,6 +33,8 @@ SEND: Final = "Send"
 PERSIST_AFTER: Final = "PersistAfter"
 RECEIVE: Final = "Receive"
 ROUTE: Final = "Route"
+
+SEARCH_PLUGIN: Final = "wk.plugin.search"
 
 POLL_INTERVAL_S: Final = 1.0
 ROUTE_TIMEOUT_S: Final = 5.0
@@ -98,6 +101,9 @@ class Plugins:
         # Why programs do not run, by file name.
         self.problems: dict[str, str] = {}
         self.on_plugin_connected: Callable[[PluginInfo], None] = lambda info: None
+        self.on_plugin_ready: Callable[[], None] = lambda: None
+        # Whether the plugin with this name must check every message.
+        self.is_required: Callable[[str], bool] = lambda plugin: False
         self.wait_for_workers: Callable[[], Awaitable[None]] = do_nothing
         # Called with the plugin's name.
         self.on_plugin_disconnected: list[Callable[[str], None]] = []
@@ -210,8 +216,27 @@ class Plugins:
 
     def on_ready(self, plugin: str) -> None:
         if (found := self.running.get(plugin)) is not None:
-            found.is_ready.set()
-            self._start_feeding(found)
+            if found.config and self.is_required(plugin):
+                self._start_task(self._confirm_config(found))
+            else:
+                self._set_ready(found)
+
+    async def _confirm_config(self, plugin: RunningPlugin) -> None:
+        """Make a required plugin ready once it has answered a repetition of its configuration.
+
+        Its ready line is no proof. The library prints it before the start request if the plugin's constructor is slow,
+        and applies the configuration again after each lost connection."""
+        async with plugin.config_lock:
+            if not plugin.is_ready.is_set():
+                with suppress(PluginCallFailed):
+                    await self.call(plugin.info.no, schema.CONFIG_UPDATE, plugin.config, schema.Empty, READY_TIMEOUT_S)
+            if self.running.get(plugin.info.no) is plugin:
+                self._set_ready(plugin)
+
+    def _set_ready(self, plugin: RunningPlugin) -> None:
+        plugin.is_ready.set()
+        self._start_feeding(plugin)
+        self.on_plugin_ready()
 
     def on_program_problem(self, program: str, problem: str) -> None:
         self.problems.pop(program, None)
