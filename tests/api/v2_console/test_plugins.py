@@ -135,6 +135,27 @@ async def test_a_plugin_sends_and_reads_messages(env: Served) -> None:
     assert await plugin_call(env, "/nowhere") == "2 /nowhere: this server does not support this plugin call"
 
 
+@pytest.mark.parametrize(
+    ("path", "fields"),
+    [
+        ("/channel", {"subscribers": ["carol"], "reset": 1}),
+        ("/channel/subscriber_add", {"subscribers": ["carol"], "reset": 1}),
+        ("/channel/subscriber_remove", {"subscribers": ["alice"]}),
+        ("/channel/subscriber_remove_all", {}),
+        ("/channel/blacklist_add", {"uids": ["alice"]}),
+    ],
+)
+async def test_a_plugin_is_told_no_chat_that_the_user_can_no_longer_read(
+    env: Served, path: str, fields: dict[str, object]
+) -> None:
+    await plugin_call(env, "/message/send", channel_id="alice", channel_type=1, from_uid="bob", payload="hi")
+    await plugin_call(env, "/message/send", **TO_LUNCH, from_uid="robot", payload="hi")
+    assert "lunch" in await plugin_call(env, "/conversation/channels", uid="alice")
+    await env.api.post(path, TO_LUNCH | fields)
+    channels = await plugin_call(env, "/conversation/channels", uid="alice")
+    assert channels.count("channel_type=1") == channels.count("channel_id=") == 1
+
+
 async def test_a_stream_of_a_plugin_is_a_message_with_events(env: Served) -> None:
     to = {**TO_LUNCH, "from_uid": "robot"}
     opened = await plugin_call(env, "/stream/open", **to, payload='{"type":1,"content":"..."}')

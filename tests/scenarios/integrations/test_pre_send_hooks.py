@@ -23,6 +23,7 @@ from tests.support.hook_endpoint import (
 from tests.support.http import open_api, payload_of
 from tests.support.server import ServerProcess, changed
 from tests.support.wire import PERSON, SUCCESS, Kind, Unanswered, unique
+from wukong.cli.common.local_server import find_local_token
 from wukong.constants import SYNC_ONCE
 from wukong.pre_send_hooks.hook import FAILURES_LIMIT_COUNT
 
@@ -285,3 +286,20 @@ async def test_a_required_plugin_that_cannot_start_holds_messages_back_after_a_r
         alice.leaving = True
         with pytest.raises(Unanswered):
             await alice.send("bob", b"bad", kind=PERSON)
+
+
+async def test_the_status_warns_while_the_search_plugin_is_installed(own_server: Servers) -> None:
+    server = own_server()
+    install_fake_plugin(server.directory / "plugins", "wk.plugin.search", methods=("Route",))
+    await asyncio.to_thread(server.start)
+    async with open_api(server.http_url) as api, asyncio.timeout(30):
+
+        async def levels() -> list[str]:
+            troubles = (await api.get("/cluster/status"))["troubles"]
+            return [each["level"] for each in troubles if each["name"] == "search_plugin"]
+
+        while await levels() != ["warning"]:
+            await asyncio.sleep(0.05)
+        headers = {"token": (await asyncio.to_thread(find_local_token, server.http_url)).token}
+        await api.call("POST", "/plugin/uninstall", {"plugin_no": "wk.plugin.search"}, headers=headers)
+        assert await levels() == []

@@ -17,9 +17,9 @@ from wukong.api.v2_console.plugins import NOT_FOUND, PluginRoutes
 from wukong.channel.schema.ids import ChannelId, peer_of, stored_channel
 from wukong.constants import PERSON
 from wukong.errors import RequestRefused, SearchIncomplete
+from wukong.plugins.service import SEARCH_PLUGIN
 from wukong.search.tokenizer import parse_query
 
-_PLUGIN = "wk.plugin.search"
 _CONTENT = "content"
 _HIGHLIGHT = f"payload.{_CONTENT}"
 _DEFAULT_LIMIT = 20
@@ -62,8 +62,8 @@ class SearchPlugin:
     @post("/plugins/wk.plugin.search/usersearch", is_change=False)
     async def usersearch(self, body: PluginSearchBody, request: web.Request) -> dict[str, Any] | web.Response:
         """Search the messages that a user may read."""
-        if self._plugins.is_installed(_PLUGIN):
-            return await self._plugins.forward(request, _PLUGIN, "/usersearch")
+        if self._plugins.is_installed(SEARCH_PLUGIN):
+            return await self._plugins.forward(request, SEARCH_PLUGIN, "/usersearch")
         if not body.uid and self._text_search.is_on:
             raise RequestRefused("uid is empty", status=502, code=502)
         return await self._answer(body, body.uid)
@@ -71,8 +71,8 @@ class SearchPlugin:
     @post("/plugins/wk.plugin.search/search", is_change=False)
     async def search(self, body: PluginSearchBody, request: web.Request) -> dict[str, Any] | web.Response:
         """Search the messages of all users, or with `uid` those that the user may read. Channels have stored ids."""
-        if self._plugins.is_installed(_PLUGIN):
-            return await self._plugins.forward(request, _PLUGIN, "/search")
+        if self._plugins.is_installed(SEARCH_PLUGIN):
+            return await self._plugins.forward(request, SEARCH_PLUGIN, "/search")
         return await self._answer(body, "")
 
     async def _answer(self, body: PluginSearchBody, viewer: str) -> dict[str, Any]:
