@@ -1,5 +1,6 @@
 """A backend that cannot be connected to in time has not seen the request, so the failure says nothing about it."""
 
+import asyncio
 import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -64,11 +65,15 @@ async def test_a_pre_send_hook_does_not_blame_the_message(
     url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("wukong.pre_send_hooks.hook.FAULTS_LIMIT_COUNT", 1)
+    monkeypatch.setattr("wukong.webhook.transport.CONNECT_TIMEOUT_S", 0.001)
     file = tmp_path / "wk.yaml"
     file.write_text(f"wukong: {{beforeSend: [{{url: '{url}', onFailure: refuse}}]}}")
     configured = ConfiguredHooks(PreSendHooks(FakeClock()), FakeClock())
     configured.apply_config(load_config(file, {"WK_DATADIR": str(tmp_path)}, local_defaults=True)[0])
     ((hook, _),) = configured._by_url.values()
+    started_at = asyncio.get_running_loop().time()
     outcome = await hook.call(make_request())
+    took_s = asyncio.get_running_loop().time() - started_at
     await configured.stop()
-    assert (outcome.outcome, hook.last_error) == (FAILED, "timed out while connecting")
+    assert (outcome.outcome, hook.last_error) == (FAILED, "timed out while connecting; the timeout is 1000 ms")
+    assert took_s > 0.8, "the shorter limit of webhooks must not apply"

@@ -14,7 +14,7 @@ from tests.support.hook_endpoint import HookEndpoint, HookRequest, HookResponse,
 from wukong.config import load_config
 from wukong.limits import MAX_EDIT_BYTES
 from wukong.pre_send_hooks.hook import FAILED, PreSendHook
-from wukong.pre_send_hooks.messages import HookFailed, HookResult
+from wukong.pre_send_hooks.messages import HookFailed, HookOverloaded, HookResult
 from wukong.pre_send_hooks.pipeline import Decision, PreSendHooks
 from wukong.webhook.pre_send_hooks import ConfiguredHooks, HttpHookClient
 from wukong.webhook.signature import sign
@@ -192,3 +192,23 @@ async def test_a_hook_follows_its_configuration(back_end: HookEndpoint, pipeline
     assert not pipeline.applies_to(make_request(channel_type=3))
     assert await pipeline.run(make_request()) == Decision()
     assert pipeline.hooks[0].counts == {FAILED: 1}
+
+
+@pytest.mark.parametrize("limit", ["HEADERS_TIMEOUT_S", "TOTAL_TIMEOUT_S"])
+async def test_a_hook_gets_its_whole_timeout_although_webhooks_get_less(
+    back_end: HookEndpoint, pipeline: Pipeline, limit: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def reject_slowly(request: HookRequest) -> HookResponse:
+        await asyncio.sleep(0.05)
+        return HookResponse({"reason": 100})
+
+    monkeypatch.setattr(f"wukong.webhook.transport.{limit}", 0.001)
+    back_end.answer = reject_slowly
+    pipeline.set_config({"url": back_end.url, "timeout": "1m"})
+    assert (await pipeline.run(make_request())).reason == 100
+
+
+async def test_status_429_means_that_a_hook_is_overloaded(client: HttpHookClient, back_end: HookEndpoint) -> None:
+    back_end.answer = reply({}, 429)
+    with pytest.raises(HookOverloaded, match="HTTP 429"):
+        await client.call(make_request())

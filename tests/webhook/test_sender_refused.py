@@ -13,7 +13,7 @@ from wukong.channel.integrations.dead_letters import list_dead_letters
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook import delivery, dispatcher
-from wukong.webhook.transport import Outcome
+from wukong.webhook.transport import DeliveryFailed, Outcome
 
 pytestmark = pytest.mark.slow
 
@@ -182,6 +182,22 @@ async def test_an_event_at_fault_becomes_a_dead_letter(
     await env.until_delivered()
     assert main.seqs("odd", event) == [1, 2]
     assert sum(env.sender.dead_letter_counts().values()) == 0
+
+
+async def test_status_429_makes_no_event_a_dead_letter(make: Make) -> None:
+    rejections_count = 0
+
+    def limit_odd(event: str, data: Any) -> bool:
+        nonlocal rejections_count
+        if not refuse_odd(event, data) and rejections_count < 4 * delivery.REFUSALS_LIMIT:
+            rejections_count += 1
+            raise DeliveryFailed("HTTP 429", Outcome.REFUSED, is_overload=True)
+        return True
+
+    env = await make(main := FakeBackEnd(limit_odd)).start(webhook_events=[NOTIFY])
+    await env.send(ChannelId(2, "odd"))
+    await env.send_until_delivered()
+    assert main.seqs("odd") == [1]
 
 
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])

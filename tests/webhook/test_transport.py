@@ -110,6 +110,33 @@ async def test_a_redirect_repeats_the_request_at_the_new_path(
     assert (request.body, request.headers["x-wukong-signature"]) == (b'["x"]', "v1=7")
 
 
+@pytest.mark.parametrize(
+    ("location", "path"),
+    [
+        ("/new", "/new?event=msg.notify"),
+        ("/new?key=a%26b#top", "/new?key=a%26b&event=msg.notify"),
+        ("/new?event=other", "/new?event=other&event=msg.notify"),
+    ],
+)
+async def test_an_event_keeps_its_name_if_a_redirect_drops_it(
+    client: HttpTransport, receiver: WebhookReceiver, location: str, path: str
+) -> None:
+    receiver.answer = lambda request: 200 if request.path.startswith("/new") else 301
+    receiver.location = location
+    await client.post("msg.notify", b"[]", {})
+    assert [request.path for request in receiver.requests] == [path]
+
+
+@pytest.mark.parametrize("status", [429, 500, 503])
+async def test_only_status_429_reports_an_overload(
+    client: HttpTransport, receiver: WebhookReceiver, status: int
+) -> None:
+    receiver.answer = lambda request: status
+    with pytest.raises(DeliveryFailed) as failure:
+        await client.post("msg.notify", b"[]", {})
+    assert failure.value.is_overload == (status == 429)
+
+
 PAGE = b"<!doctype html><title>Log in</title>"
 
 
@@ -141,6 +168,40 @@ async def test_a_redirect_to_an_html_document_at_another_path_is_a_failure(
             await client.post("msg.notify", b"[]", {})
         else:
             assert await failure_of(client, "web page.*configure the final URL") is Outcome.REFUSED
+
+
+@pytest.mark.parametrize(
+    ("first", "later", "error"),
+    [
+        pytest.param(b"", PAGE, "web page", id="late page"),
+        pytest.param(b"\n<!-- a -->", PAGE, "web page", id="late after a comment"),
+        pytest.param(b"", b"", "ClientPayloadError", id="no body"),
+        pytest.param(b"", b"ok", None, id="late text"),
+        pytest.param(b"ok", None, None, id="endless text"),
+    ],
+)
+async def test_the_response_at_another_path_is_awaited_while_it_may_be_a_web_page(
+    first: bytes, later: bytes | None, error: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transport, "UNUSED_BODY_TIMEOUT_S", 0)
+    monkeypatch.setattr(transport, "HEADERS_TIMEOUT_S", 3_600.0)
+    monkeypatch.setattr(transport, "TOTAL_TIMEOUT_S", 3_600.0)
+
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"[]")
+        writer.write(b"HTTP/1.1 302 Found\r\nLocation: /login\r\nContent-Length: 0\r\n\r\n")
+        await reader.readuntil(b"[]")
+        writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n" + first)
+        if later is not None:
+            await asyncio.sleep(0.05)
+            writer.write(later and later.ljust(1_000 - len(first)))
+            writer.close()
+
+    async with transport_to(answer) as (client, _):
+        if error is None:
+            await client.post("msg.notify", b"[]", {})
+        else:
+            await failure_of(client, error)
 
 
 async def test_redirects_to_another_host_are_not_followed(client: HttpTransport, receiver: WebhookReceiver) -> None:
@@ -471,7 +532,7 @@ async def test_a_long_limit_for_connecting_is_not_rounded_up(monkeypatch: pytest
     monkeypatch.setattr(loop, "getaddrinfo", hang)
     monkeypatch.setattr(loop, "time", lambda: now)
     client = HttpTransport("http://backend.test", connections=1)
-    client.limit_connect_time(5.4)
+    client.set_timeouts(connect_s=5.4, caller_s=6)
     posting = asyncio.create_task(client.post("event", b"", {}))
     await is_resolving.wait()
     now += 5.5

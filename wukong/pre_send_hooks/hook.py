@@ -22,6 +22,7 @@ from wukong.pre_send_hooks.messages import (
     HookClient,
     HookConnectTimeout,
     HookFailed,
+    HookOverloaded,
     HookRequest,
     HookResult,
     HookUnreachable,
@@ -49,6 +50,8 @@ SUSPECTS_LIMIT_COUNT: Final = 10_000
 """With one more, the suspect whose last failure is the oldest is forgotten."""
 _ISOLATE_AFTER_COUNT = 2
 """After this many failures, a message moves to the suspects' concurrency limit."""
+_PATIENCE_DECAY = 0.95
+"""Each accepted message multiplies a hook's patience by this factor."""
 _HEAD_START_S = 0.05
 """After a plugin's restart, a suspect waits this long for each of its failures, so that other messages go first."""
 _RESEND_DELAY_S = 0.5
@@ -160,10 +163,12 @@ class PreSendHook:
         self._retry_at = 0.0
         self._is_testing = False
         self._poison = PoisonDetector()
+        # Multiplies FAULTS_LIMIT_COUNT. It is the number of failures that harmless messages have recently had.
+        self._patience = 1.0
         self._suspects: OrderedDict[int, _SuspectMessage] = OrderedDict()
         self._suspects_limit = AdaptiveLimit(self.requests_limit)
         self._suspects_limit.current_limit = 1
-        # Cleared while a plugin is disconnected. Messages then wait for it, up to their timeout.
+        # Cleared while a plugin is disconnected, or is required and not yet set up. Messages wait up to their timeout.
         self.is_connected = asyncio.Event()
         self.is_connected.set()
 
@@ -248,7 +253,7 @@ class PreSendHook:
                 await asyncio.sleep(_HEAD_START_S * min(suspect.failures, FAILURES_LIMIT_COUNT))
 
     async def _request(self, request: HookRequest, *, is_isolated: bool = False) -> HookOutcome:
-        started_at, number = self.clock.monotonic(), 0
+        started_at, number, is_overload = self.clock.monotonic(), 0, False
         # Among concurrent suspects, a failure may be another one's fault.
         can_blame = not is_isolated or self._suspects_limit.current_limit == 1
         try:
@@ -260,13 +265,14 @@ class PreSendHook:
             if number and not is_isolated:
                 self._detect_overload(started_at)
             if not number:
-                error, was_sent = "the plugin is not connected", False
+                error, was_sent = "the plugin is not connected, or has not finished its setup", False
             elif isinstance(timeout, HookConnectTimeout):
-                error, was_sent = str(timeout), False
+                error, was_sent = f"{timeout}; the timeout is {self.timeout_ms} ms", False
             else:
                 error, was_sent = f"no answer within {self.timeout_ms} ms", True
         except HookFailed as failure:
             error, was_sent = str(failure), not isinstance(failure, HookUnreachable)
+            is_overload = isinstance(failure, HookOverloaded)
         except Exception as fault:
             log.exception("calling the pre-send hook %s failed", self.name)
             error, was_sent = type(fault).__name__, True
@@ -276,7 +282,7 @@ class PreSendHook:
             return _outcome_of(request, result)
         if is_isolated:
             self._suspects_limit.halve()
-        return self._record_failure(request, error, was_sent=was_sent, can_blame=can_blame)
+        return self._record_failure(request, error, was_sent=was_sent, can_blame=can_blame, is_overload=is_overload)
 
     def _detect_overload(self, started_at: float) -> None:
         """After a timeout, lower the limit if other requests succeeded meanwhile: the hook is overloaded, not down."""
@@ -291,10 +297,12 @@ class PreSendHook:
             log.info("the pre-send hook %s works again", self.name)
         if self._is_down:
             self._limit.restart_slowly()
+        else:
+            # The first success after a pause proves nothing against suspects, because a rate limit allows it too.
+            self._poison.record_success(number)
         self.reset_failures()
-        if self._suspects:
-            self._suspects.pop(_suspect_key(request), None)
-        self._poison.record_success(number)
+        suspect = self._suspects.pop(_suspect_key(request), None) if self._suspects else None
+        self._patience = max(1.0, _PATIENCE_DECAY * self._patience, suspect.failures if suspect else 0)
         self._succeeded_at = self.clock.monotonic()
         self.response_s.observe(self._succeeded_at - started_at)
 
@@ -307,7 +315,9 @@ class PreSendHook:
             raise HookFailed(f"the hook returned the reason code {reason}, but the code must be from 0 to {MAX_REASON}")
         return result
 
-    def _record_failure(self, request: HookRequest, error: str, *, was_sent: bool, can_blame: bool) -> HookOutcome:
+    def _record_failure(
+        self, request: HookRequest, error: str, *, was_sent: bool, can_blame: bool, is_overload: bool
+    ) -> HookOutcome:
         self.last_error = error
         self._failures += 1
         if self._log_throttle():
@@ -318,7 +328,7 @@ class PreSendHook:
         elif not was_sent:
             # The breaker doesn't slow down the resends of a suspect, but the delay of this outcome does.
             return HookOutcome(SKIPPED)
-        if self.refuses_on_failure and was_sent and can_blame and self._is_at_fault(request):
+        if self.refuses_on_failure and was_sent and can_blame and self._is_at_fault(request, is_overload=is_overload):
             log.warning(
                 "refusing a message from user %s: the pre-send hook %s fails on it each time",
                 printable(request.from_uid),
@@ -338,7 +348,7 @@ class PreSendHook:
             may_be_crash = self.refuses_on_failure and len(self._failed_senders) < FAILURES_LIMIT_COUNT
             self._retry_at = self.clock.monotonic() + (_RESEND_DELAY_S if may_be_crash else PAUSE_S)
 
-    def _is_at_fault(self, request: HookRequest) -> bool:
+    def _is_at_fault(self, request: HookRequest, *, is_overload: bool) -> bool:
         """Count a hook's failure on a message, and return whether the message itself is the cause.
 
         It is if it fails again and again while the hook accepts others."""
@@ -346,7 +356,8 @@ class PreSendHook:
         suspect = self._suspects[key] = self._suspects.pop(key, _SuspectMessage())
         if len(self._suspects) > SUSPECTS_LIMIT_COUNT:
             self._suspects.popitem(last=False)
-        self._poison.record_failure(suspect)
+        self._poison.record_failure(suspect, is_overload=is_overload)
         if suspect.failures >= FAILURES_LIMIT_COUNT:
             suspect.retry_at = self.clock.monotonic() + PAUSE_S
-        return suspect.faults >= FAULTS_LIMIT_COUNT and suspect.failures >= ATTEMPTS_LIMIT_COUNT
+        has_enough_faults = suspect.faults >= FAULTS_LIMIT_COUNT * self._patience
+        return has_enough_faults and suspect.failures >= ATTEMPTS_LIMIT_COUNT and not is_overload

@@ -100,6 +100,10 @@ class HookUnreachable(HookFailed):
     """There was no connection to a pre-send hook, so the hook has not seen the message."""
 
 
+class HookOverloaded(HookFailed):
+    """A pre-send hook has answered that it gets too many requests, so the message is not the cause."""
+
+
 class HookConnectTimeout(TimeoutError):
     """There was no connection to a pre-send hook in time, so the hook has not seen the message."""
 

@@ -41,10 +41,14 @@ class PoisonDetector:
         """Whether the receiver has accepted a request that was sent after the suspect's last failure."""
         return self._last_accepted > suspect.failed_at
 
-    def record_failure(self, suspect: Suspect, *, has_accepted_elsewhere: bool = False) -> None:
+    def record_failure(
+        self, suspect: Suspect, *, is_overload: bool = False, has_accepted_elsewhere: bool = False
+    ) -> None:
         """Count a failed request that contained only the suspect message; blame it unless the receiver seems down.
 
+        is_overload: the receiver has answered that it gets too many requests, which never counts against a message.
         has_accepted_elsewhere: the receiver has accepted a request that another node sent after the last failure."""
         suspect.failures += 1
-        suspect.faults += not suspect.faults or has_accepted_elsewhere or self.has_accepted_since(suspect)
+        if not is_overload:
+            suspect.faults += not suspect.faults or has_accepted_elsewhere or self.has_accepted_since(suspect)
         suspect.failed_at = self._last_sent

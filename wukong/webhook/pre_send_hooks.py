@@ -10,7 +10,14 @@ from wukong.config import Config
 from wukong.config.pre_send_hooks import masked_url
 from wukong.limits import KIB, MAX_EDIT_BYTES
 from wukong.pre_send_hooks.hook import MAX_REASON, REQUESTS_LIMIT_COUNT, HookConfig, PreSendHook
-from wukong.pre_send_hooks.messages import HookConnectTimeout, HookFailed, HookRequest, HookResult, HookUnreachable
+from wukong.pre_send_hooks.messages import (
+    HookConnectTimeout,
+    HookFailed,
+    HookOverloaded,
+    HookRequest,
+    HookResult,
+    HookUnreachable,
+)
 from wukong.pre_send_hooks.pipeline import PreSendHooks
 from wukong.protocol.reasons import ReasonCode
 from wukong.util import process
@@ -73,7 +80,7 @@ class HttpHookClient:
         self._transport = HttpTransport(url, connections=connections, response_limit_bytes=_RESPONSE_LIMIT_BYTES)
 
     def set_timeout(self, timeout_ms: int) -> None:
-        self._transport.limit_connect_time(_CONNECT_SHARE * timeout_ms / 1000)
+        self._transport.set_timeouts(connect_s=_CONNECT_SHARE * timeout_ms / 1000, caller_s=timeout_ms / 1000)
 
     async def call(self, request: HookRequest) -> HookResult:
         """Post a message to the hook's back end before it is stored, and return its decision. Raises HookFailed."""
@@ -83,6 +90,8 @@ class HttpHookClient:
             # A redirect would double the time that each message waits, so it counts as a mistake in the configuration.
             return _parse_result(await self._transport.request(body, headers, follow_redirects=False))
         except DeliveryFailed as failure:
+            if failure.is_overload:
+                raise HookOverloaded(str(failure)) from None
             if failure.outcome is not Outcome.UNREACHABLE:
                 raise HookFailed(str(failure)) from None
             if isinstance(failure.__cause__, TimeoutError):

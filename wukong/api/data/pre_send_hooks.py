@@ -112,4 +112,4 @@ async def _run(hooks: PreSendHooks, request: HookRequest) -> Decision:
     try:
         return await hooks.run(request)
     except HookFailed as failure:
-        raise Unavailable(f"{failure}; try again") from None
+        raise Unavailable(str(failure)) from None
