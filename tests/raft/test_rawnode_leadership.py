@@ -2,9 +2,11 @@
 
 import math
 
+import msgspec
 import pytest
 
 from tests.raft.manual_cluster import CONFIG, ManualCluster, led_by_one, trimmed_without_three
+from wukong.cluster.links.options import LinkOptions
 from wukong.errors import NotLeader
 from wukong.raft.log import Change
 
@@ -30,6 +32,23 @@ def test_broken_links_to_a_killed_leader_shorten_the_election_timeout() -> None:
     run(cluster, HASTE_SECONDS + 0.02, 2)  # node 3 only responds
     assert cluster[2].raw.is_leader
     assert cluster[3].raw.leader == 2
+
+
+@pytest.mark.slow
+def test_links_that_time_out_do_not_shorten_a_long_election_timeout() -> None:
+    cluster = led_by_one(config=msgspec.structs.replace(CONFIG, election_min_ms=10_000, election_max_ms=20_000))
+    cluster.wait(0.2)
+    cluster.tick()
+    cluster.deliver_all()
+    cluster.isolate(1)
+    silence_s = LinkOptions().silence_ms / 1000
+    run(cluster, silence_s, 2, 3)
+    for node in (2, 3):
+        cluster[node].raw.disconnected(1)
+    run(cluster, 9.9 - silence_s, 2, 3)
+    assert cluster[2].raw.leader == cluster[3].raw.leader == 1
+    run(cluster, 10.2, 2, 3)
+    assert cluster[2].raw.is_leader or cluster[3].raw.is_leader
 
 
 def test_followers_with_the_same_deadline_elect_a_leader_at_once() -> None:
