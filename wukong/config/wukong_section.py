@@ -109,7 +109,8 @@ class WukongConfig:
         "httpTimeout", values.duration(SECOND_MS, HOUR_MS), limits.DEFAULT_HTTP_TIMEOUT_MS
     )
     """Close an HTTP connection if the client takes longer than this to send the request header or to read the
-    response."""
+    response. The body of a request must arrive within 30 seconds regardless of this setting, except in a file
+    upload."""
     http_idle_timeout_ms: int = declare_key(
         "httpIdleTimeout", values.duration(SECOND_MS, DAY_MS), limits.DEFAULT_HTTP_IDLE_TIMEOUT_MS
     )
@@ -189,7 +190,8 @@ class WukongConfig:
     """If a node doesn't respond for this long, its users count as offline."""
     stop_delay_ms: int = declare_key("stopDelay", values.or_off(values.duration(100, HOUR_MS)), 6 * SECOND_MS)
     """How long a node behind a load balancer keeps serving after SIGTERM. During this time, `GET /health` returns 500,
-    so that the load balancer stops using the node. With `off`, the node stops immediately."""
+    so that the load balancer stops using the node. With `off`, the node stops immediately. For a long delay, also raise
+    the time after which systemd, Docker or Kubernetes kills the process, so that it exceeds the delay by 5 seconds."""
     upgrade_delay_ms: int = declare_key("upgradeDelay", values.or_off(values.duration(SECOND_MS)), DAY_MS)
     """How long you can still [roll back](upgrading.md) to the previous version after you have upgraded the last node.
     With `off`, you can't roll back."""
@@ -221,7 +223,8 @@ class WukongConfig:
     """How often the leader of a slot sends a heartbeat to the other nodes."""
     election_ms: int = declare_key("electionTimeout", values.duration(100, 10 * SECOND_MS), limits.DEFAULT_ELECTION_MS)
     """A node that hears nothing from a slot's leader starts an election after a random delay of one to two times this
-    value. It must be more than three times `wukong.heartbeat`."""
+    value. If the connection to the leader breaks, for example because its process has ended, the election starts
+    sooner. The value must be more than three times `wukong.heartbeat`."""
     trusted_proxies: tuple[Network, ...] = declare_key("trustedProxies", values.networks, ())
     """Networks of your proxies and load balancers. The server accepts `X-Forwarded-For` and PROXY protocol headers only
     from these networks."""
