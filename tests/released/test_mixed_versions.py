@@ -50,6 +50,7 @@ NEWEST_TAG = {
     "0.11": 111,
     "0.12": 111,
     "0.13": 111,
+    "0.14": 111,
 }
 NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
     version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > newest)

@@ -21,7 +21,7 @@ from tests.support.waiting import TIMEOUT_S
 from wukong.backup import manifest, slot_file
 from wukong.channel.schema.formats import NEWEST_FORMAT
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("release", ["0.10", "0.11", "0.12", "0.13"])]
+pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("release", ["0.10", "0.11", "0.12", "0.13", "0.14"])]
 
 CHAT = {"channel_id": "lunch", "channel_type": 2}
 
