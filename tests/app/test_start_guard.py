@@ -8,14 +8,15 @@ import pytest
 
 from tests.config.loading import BARE, load, without_file
 from wukong.app.server import Server
-from wukong.app.start_guard import find_refusals, record_site, record_start
+from wukong.app.start_guard import find_refusals, find_reload_refusals, record_site, record_start
 from wukong.errors import ListenError
-from wukong.store.datadir import DataDir, Formation, write_restored_info
+from wukong.store.datadir import DataDir, Formation, read_info, write_restored_info
 
 DATA = Path("wukongdata/data")
 LOCAL = "rootDir: wukongdata\naddr: 127.0.0.1:1\nwsAddr: 127.0.0.1:2\n"
 SITE = "tokenAuthOn: true\nwukong.trustedProxies: 127.0.0.1"
 SLIP = "tokenAuthOn: yes"
+NEWER_SLIP = "cluster.nodes: [1@a:1, 2@b:1]"
 CLUSTER = {"WK_CLUSTER_INITNODES": "1001@127.0.0.1:3 1002@127.0.0.1:4", "WK_CLUSTER_SECRET": "s" * 32}
 
 
@@ -122,11 +123,13 @@ async def test_a_start_that_fails_on_a_taken_port_keeps_the_record(variables):
     assert start(without_file(**variables))
 
 
-def test_a_new_or_restored_directory_refuses_a_slip():
-    assert "tokenAuthOn" in start(with_file(SLIP))
+@pytest.mark.parametrize("slip", [SLIP, NEWER_SLIP])
+def test_a_new_or_restored_directory_refuses_a_slip(slip):
+    name = slip.partition(":")[0]
+    assert name in start(with_file(slip))
     DATA.mkdir(parents=True)
     write_restored_info(DATA, log_format=1, node_id=1001, slot_count=1, disk=1, formation=Formation(1, ((1001, 1),)))
-    assert "tokenAuthOn" in start(with_file(SLIP))
+    assert name in start(with_file(slip))
 
 
 def test_after_each_upgrade_a_node_accepts_slips_until_it_has_started_without_any():
@@ -134,6 +137,23 @@ def test_after_each_upgrade_a_node_accepts_slips_until_it_has_started_without_an
         start_earlier_version()
         refused = [bool(start(with_file(content))) for content in (SLIP, SLIP, SITE, SLIP, SLIP)]
         assert refused == [False, False, False, True, True]
+
+
+def test_a_site_keeps_only_the_slips_that_its_previous_release_did_not_know():
+    for _ in range(2):
+        starts = info.starts if (info := read_info(DATA)) else 0
+        start_earlier_version(clean_start=starts + 1)
+        refused = [bool(start(with_file(each))) for each in (SLIP, NEWER_SLIP, NEWER_SLIP, SLIP, SITE, NEWER_SLIP)]
+        assert refused == [True, False, False, True, False, True]
+
+
+@pytest.mark.parametrize(("kept", "added"), [(SLIP, NEWER_SLIP), (NEWER_SLIP, SLIP)])
+def test_a_tolerated_slip_does_not_excuse_one_of_another_generation(kept, added):
+    start_earlier_version()
+    started, changed = with_file(kept), with_file(f"{kept}\n{added}")
+    assert not start(started) and not find_reload_refusals(started, started)
+    [refusal] = find_reload_refusals(started, changed)
+    assert refusal == start(changed) and refusal.startswith(added.partition(":")[0])
 
 
 def test_a_front_starts_with_a_placeholder():

@@ -90,7 +90,7 @@ def test_a_protection_with_a_slip_is_in_effect_or_refused_with_its_correct_name(
         if KEYS[path].value_of(config) != KEYS[path].default:
             assert not config.slips
             return
-        [(_, text)] = config.slips
+        [(_, text, _)] = config.slips
     assert text.startswith(next(iter(variables), content.partition(":")[0]))
     assert path in text and SECRET not in text
     assert not variables or f"set {environment_name(path)} " in text
@@ -154,6 +154,91 @@ def test_other_ways_of_asking_for_a_protection_are_slips_too(content, variables)
 )
 def test_overridden_values_and_unrelated_mistakes_are_no_slips(content, variables):
     assert slips_of(content, **variables) == []
+
+
+HOOK, STRICT_HOOK = "{url: 'http://127.0.0.1:9/a'}", "{url: 'http://127.0.0.1:9/b', onFailure: refuse, from: all}"
+HOOKS, STORING_HOOKS = f"wukong.beforeSend: [{HOOK}]\n", "wukong.beforeSend: [{plugin: a, onFailure: store}]\n"
+
+
+@pytest.mark.parametrize(
+    ("content", "variables"),
+    [
+        (f"wukong: {{beforeSend: [{HOOK}], onFailure: refuse}}", {}),
+        (f"wukong: {{beforeSend: [{STRICT_HOOK}, {HOOK}], onFailure: refuse}}", {}),
+        (HOOKS + "onFailure: refuse", {}),
+        (HOOKS + "wukong.on_failure: Refuse", {}),
+        (HOOKS + "webhook.on-falure: [reject]", {}),
+        (HOOKS + "---\nonFailure: refuse", {}),
+        (HOOKS + "wukong.from: all", {}),
+        (HOOKS, {"WK_WUKONG_BEFORESEND_ONFAILURE": "refuse"}),
+        (HOOKS, {"WK_WUKONG_BEFORESEND_0_ON_FAILURE": '"REFUSE" # strict'}),
+        (STORING_HOOKS, {"WK_WUKONG_ONFAILURE": "refuse"}),
+        ("wukong.onFailure: refuse", {"WK_WUKONG_BEFORESEND": "http://127.0.0.1:9/a"}),
+        ("plugin: {install: 'http://127.0.0.1:9/a.wkp#sha256=0', onFailure: refuse}", {}),
+    ],
+)
+def test_a_strict_field_outside_the_entry_of_its_hook_is_a_slip(content, variables):
+    [text] = slips_of(content, **variables)
+    assert "move it into the hook's entry in wukong.beforeSend" in text
+
+
+def test_a_stray_failure_rule_is_a_slip_for_a_plugin_without_an_entry():
+    Path("plugins").mkdir()
+    assert slips_of("rootDir: .\nonFailure: refuse") == []
+    Path("plugins/filter.wkp").touch()
+    [text] = slips_of("rootDir: .\nonFailure: refuse")
+    assert text.endswith("[{plugin: NAME, onFailure: refuse}]")
+
+
+@pytest.mark.parametrize("item", ["{onFailure: refuse}", "onFailure=refuse", "'onFailure: refuse'"])
+def test_a_failure_rule_as_its_own_list_item_is_an_error(item):
+    assert errors_of(f"wukong.beforeSend: [{HOOK}, {item}]")[0].startswith("wukong.beforeSend[2]")
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        HOOKS + "onFailure: store\nfrom: clients",
+        STORING_HOOKS + "onFailure: refuse",
+        f"wukong: {{beforeSend: [{STRICT_HOOK}], onFailure: refuse, from: all}}",
+        f"strict: &strict {{onFailure: refuse}}\nwukong.beforeSend: [{{<<: *strict, plugin: a}}, {HOOK}]",
+        HOOKS + "onFailure: refuse\ncluster: {role: proxy, seed: 1002@b:1}",
+    ],
+)
+def test_a_stray_field_is_no_slip_if_the_hooks_do_what_was_asked(content):
+    assert slips_of(content) == []
+
+
+FIRST_NODE = '[{"id": 1, "addr": "a:7000"}]'
+TWO_NODES = '[{"id":1,"addr":"a:7000"},{"addr":"b:7000","ID":2}]'
+
+
+@pytest.mark.parametrize(
+    ("content", "variables"),
+    [
+        ("", {"WK_CLUSTER_NODES": TWO_NODES}),
+        ("", {"WK_CLUSTER_NODES": f"'{TWO_NODES}'"}),
+        ("", {"WK_CLUSTER_NODES": json.dumps(TWO_NODES)}),
+        ("", {"WK_CLUSTER_NODES": TWO_NODES.replace('"', "")}),
+        ("", {"WK_CLUSTER_NODES": "a:7000,b:7000"}),
+        ("", {"WK_CLUSTER_NODES": FIRST_NODE, "WK_NODE_ID": "2"}),
+        (f"cluster.nodes: '{TWO_NODES}'", {}),
+        ("cluster:\n  nodes:\n    - {id: 1, addr: 'a:1'}\n    - {id: 2, addr: 'b:1'}", {}),
+        ("cluster: {nodes: [1@a, 2@b]}", {}),
+        ("", {"WK_CLUSTER_SEEDS": '["a:7000"]'}),
+        ("cluster: {seeds: ['[::1]:7000']}", {}),
+    ],
+)
+def test_the_other_nodes_of_a_v3_cluster_are_a_slip_until_they_are_configured(content, variables):
+    [text] = slips_of(content, **variables)
+    assert "configured to run alone" in text
+    assert slips_of(content, **variables, WK_CLUSTER_INITNODES="1001@a:1 1002@b:1") == []
+
+
+@pytest.mark.parametrize("own_id", ["", "1"])
+@pytest.mark.parametrize("nodes", [FIRST_NODE, f"'{FIRST_NODE}'", FIRST_NODE.replace('"', ""), "1@a:1", "[]", "null"])
+def test_a_v3_list_without_other_nodes_is_no_slip(nodes, own_id):
+    assert slips_of("", WK_CLUSTER_NODES=nodes, WK_NODE_ID=own_id) == []
 
 
 LONG_NAME = "A_VERY_LONG_NAME_OF_THE_SECRET_VARIABLE"

@@ -1,5 +1,6 @@
-"""A cluster with an unsafe configuration is upgraded, corrected as the upgrade notes say, and rolled back."""
+"""A site with an unsafe configuration is upgraded, corrected as the upgrade notes say, and rolled back."""
 
+import json
 import signal
 from contextlib import closing
 
@@ -9,7 +10,7 @@ from tests.support.cluster import ClusterProcesses
 from tests.support.forkserver import run_wukong
 from tests.support.http import open_api
 from tests.support.released import released_program
-from tests.support.server import ROOT
+from tests.support.server import ROOT, ServerProcess
 from tests.support.waiting import until
 from wukong.client import LoginRefused, connect
 
@@ -17,7 +18,8 @@ PLACEHOLDER, SECRET = "${CLUSTER_SECRET}", "s" * 40
 
 
 def count_warnings(node):
-    return sum(each["name"] == "unsafe_config" for each in node.ask("/cluster/status")["troubles"])
+    with node.open("/cluster/status", timeout_s=10) as response:
+        return sum(each["name"] == "unsafe_config" for each in json.load(response)["troubles"])
 
 
 async def reload(node, expected="configuration reloaded", **cluster_settings):
@@ -74,3 +76,49 @@ async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_nod
         with pytest.raises(LoginRefused):
             async with connect(f"127.0.0.1:{first.tcp_port}", "ann", token="made up"):
                 pass
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize(
+    ("slip", "error"),
+    [
+        ({"onFailure": "refuse"}, "move it into the hook's entry"),
+        ({"cluster.nodes": [{"id": 1, "addr": "127.0.0.1:1"}, {"id": 2, "addr": "127.0.0.1:2"}]}, "run alone"),
+    ],
+    ids=["onFailure", "nodes"],
+)
+async def test_a_site_keeps_starting_with_a_slip_that_its_release_did_not_know(tmp_path, slip, error):
+    node = ServerProcess(tmp_path)
+
+    def configure(program, settings):
+        node.program, node.settings = program, {"wukong": {"beforeSend": [{"plugin": "filter"}]}, **settings}
+
+    async def run(program, settings, warnings_count):
+        configure(program, settings)
+        try:
+            node.start()
+            await until(lambda: count_warnings(node) == warnings_count)
+            assert node.stop() == 0
+        finally:
+            node.kill()
+
+    def explain_refusal(settings):
+        configure(ROOT, settings)
+        try:
+            node.launch()
+            assert node.wait() == 2
+        finally:
+            node.kill()
+        return node.log_path.read_text().splitlines()[-1]
+
+    assert error in explain_refusal(slip)
+    # The second round is a rollback, followed by another upgrade.
+    for _ in range(2):
+        await run(released_program("0.14"), slip, warnings_count=0)
+        assert "tokenAuthOn" in explain_refusal(slip | {"tokenAuthOn": "yes"})
+        for _ in range(2):
+            await run(ROOT, slip, warnings_count=1)
+        assert "tokenAuthOn" in explain_refusal(slip | {"tokenAuthOn": "yes"})
+        await run(ROOT, {}, warnings_count=0)
+        assert error in explain_refusal(slip)

@@ -11,9 +11,9 @@ from wukong.config import Config
 from wukong.errors import DataError
 from wukong.store.datadir import DataDir, read_info
 
-# The number of the last start without slips. Earlier versions count their starts but leave this field unchanged, so it
-# no longer matches after a rollback, during which a slip may have been added.
-_CLEAN_START = "clean_start"
+# Generation of slips -> the field with the number of the last start without such slips. Earlier versions count their
+# starts but leave the field unchanged, so it no longer matches after a rollback, during which a slip may be added.
+_CLEAN_STARTS = {1: "clean_start", 2: "clean_start_2"}
 _SITE = "site"
 _MANUAL = "docs/security.md#starts-without-a-configuration-file"
 
@@ -39,8 +39,17 @@ def find_refusals(config: Config) -> list[str]:
     except (DataError, OSError):
         return []  # opening the directory fails too, with better advice
     # Any other directory may belong to a site that is being upgraded. A restored one has had no start.
-    is_strict = info is None or info.fields.get(_CLEAN_START, 0) == info.starts
-    return [slip.text for slip in config.slips] if is_strict else []
+    return [
+        slip.text
+        for slip in config.slips
+        if info is None or info.fields.get(_CLEAN_STARTS[slip.generation], 0) == info.starts
+    ]
+
+
+def find_reload_refusals(started: Config, loaded: Config) -> list[str]:
+    """Return the slips of a reloaded configuration that the next start would refuse."""
+    tolerated = {slip.generation for slip in started.slips}
+    return [] if started.cluster.is_front else [slip.text for slip in loaded.slips if slip.generation not in tolerated]
 
 
 def explain_refused_trial(config: Config) -> str:
@@ -94,8 +103,8 @@ def _read_site(data_dir: Path) -> tuple[_Site | None, int]:
 
 def record_start(config: Config, directory: DataDir) -> None:
     """Keep the guards in force for later starts, even if this one fails. Blocks for up to four fsyncs."""
-    if not config.slips:
-        directory.update(**{_CLEAN_START: directory.starts})
+    found = {slip.generation for slip in config.slips}
+    directory.update(**{name: directory.starts for each, name in _CLEAN_STARTS.items() if each not in found})
     site, _ = _read_site(config.data_dir)
     if site and site.start == directory.starts - 1:
         site.start = directory.starts

@@ -47,13 +47,23 @@ def _parse(raw: RawValue) -> tuple[PreSendHookConfig, ...]:
     Raises NestedValueError.
     """
     errors: list[tuple[str, str]] = []
-    entries = [entry for item in (raw if isinstance(raw, list) else [raw]) for entry in _expand_item(item)]
+    entries = _list_entries(raw)
     result = [_parse_entry(entry, f"[{number}]", errors) for number, entry in enumerate(entries, 1)]
     if len(entries) > MAX_HOOKS:
         errors.append(("", f"has {len(entries)} entries, but at most {MAX_HOOKS} are allowed"))
     if errors:
         raise NestedValueError(errors)
     return tuple(entry for entry in result if entry is not None)
+
+
+def is_specified_for_all(field_name: str, raw: object) -> bool:
+    """Whether every entry in a valid value of `wukong.beforeSend` specifies a field, such as onFailure."""
+    entries = (entry for entry in _list_entries(raw) if isinstance(entry, Mapping))
+    return all(any(value and name.lower() == field_name.lower() for name, value in each.items()) for each in entries)
+
+
+def _list_entries(raw: object) -> list[object]:
+    return [entry for item in (raw if isinstance(raw, list) else [raw]) for entry in _expand_item(item)]
 
 
 def _expand_item(item: object) -> Iterator[object]:

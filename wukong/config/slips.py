@@ -4,13 +4,15 @@ Other mistakes stay warnings, because WuKongIM starts with them. `wukong.app.sta
 prevents a start.
 """
 
+import glob
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from wukong.config import values
 from wukong.config.keys import Config, Key, Slip, config_keys, environment_name
+from wukong.config.pre_send_hooks import is_specified_for_all
 from wukong.config.sources import (
     READ_FILE_PREFIX,
     Setting,
@@ -45,6 +47,26 @@ _QUOTES: Final = "\"'“”‘’"
 # YAML reads a section that contains only lines like `seed=VALUE` or `seed:VALUE` as one text.
 _ASSIGNMENT: Final = re.compile(r"(?:^|\s)([A-Za-z]+) ?[=:：]")
 _NAME_WORDS_LIMIT_COUNT: Final = 8
+# The id in {"id": 1, "addr": ...} or in 1@HOST. Shells and env files add, escape or remove quotation marks.
+_NODE_ID: Final = re.compile(r"""(?i)[{,][\\"'\s]*id[\\"'\s:=]+(\d+)|\b(\d+)@""")
+
+
+class _HookField(NamedTuple):
+    """A field of a pre-send hook's entry whose default lets messages pass unchecked."""
+
+    name: str
+    attribute: str
+    strict_words: tuple[str, ...]
+    """The strict value, followed by other words that operators use for it."""
+    effect: str
+
+
+_HOOK_FIELDS: Final = (
+    _HookField(
+        "onFailure", "on_failure", ("refuse", "reject", "deny"), "messages are stored unchecked if a hook fails"
+    ),
+    _HookField("from", "sent_by", ("all",), "messages that are sent through the API are stored unchecked"),
+)
 
 
 def find_slips(settings: Sequence[Setting], environ: Mapping[str, str], config: Config) -> Iterator[Slip]:
@@ -68,6 +90,64 @@ def find_slips(settings: Sequence[Setting], environ: Mapping[str, str], config: 
             yield from _find_ignored_requests(key, effective.get(name), candidates, config)
             if key.path == "managerToken":
                 yield from (Slip(key.path, text) for text in _explain_empty_token(environ, config))
+            elif key.path == "cluster.initNodes":
+                yield from _find_v3_node_lists([each for each, _ in candidates], given, config)
+    if not config.cluster.is_front:
+        for field in _HOOK_FIELDS:
+            yield from _find_stray_hook_fields(field, effective.get("wukong.beforesend"), unread, config)
+
+
+def _find_v3_node_lists(unread: list[Setting], given: Mapping[str, Setting], config: Config) -> Iterator[Slip]:
+    """Yield a slip for each node list of WuKongIM v3 that names another node. Its `seeds` count as a typo of `seed`."""
+    v3_id = given.get("wk_node_id") or given.get("node.id")
+    own_ids = {str(config.cluster.node_id), _to_word(v3_id)} if v3_id else None
+    for setting in unread:
+        if "clusternodes" not in _join_endings(_split_name(setting.path)):
+            continue
+        text = str(setting.raw)
+        ids = {"".join(groups) for groups in _NODE_ID.findall(text)}
+        nodes = ids or set(re.findall(r"[\w.\]-]+:\d+", text))
+        # Without v3's id of this node, a single entry may be this node.
+        if len(nodes) > 1 or (own_ids and ids - own_ids):
+            name = environment_name("cluster.initNodes") if setting.variable else "cluster.initNodes"
+            yield Slip(
+                "cluster.initNodes",
+                f"{setting}: is a setting of WuKongIM v3, which this server does not read, so {_ALONE}; set {name} to "
+                "a list of ID@HOST:PORT instead, or remove the setting if this node needs no list",
+                generation=2,
+            )
+
+
+def _find_stray_hook_fields(
+    field: _HookField, entries: Setting | None, unread: list[tuple[Setting, str]], config: Config
+) -> Iterator[Slip]:
+    """Yield a slip for each `onFailure: refuse` or `from: all` outside the entry of a hook that lacks it."""
+    strict_value = field.strict_words[0]
+    are_strict = [getattr(hook, field.attribute) == strict_value for hook in config.wukong.pre_send_hooks]
+    # A plugin checks messages even without an entry.
+    has_lax_hook = not all(are_strict) if are_strict else _has_plugins(config)
+    if not has_lax_hook:
+        return
+    is_lax_on_purpose = entries is not None and bool(are_strict) and is_specified_for_all(field.name, entries.raw)
+    for setting, cause in unread:
+        name = setting.path.lower()
+        is_named = any(_is_similar(ending, field.name.lower()) for ending in _join_endings(_split_name(name)))
+        is_requested = is_named and any(_is_similar(_to_word(setting), word) for word in field.strict_words)
+        # Another section may hold a YAML anchor that only some of the entries use.
+        may_be_anchor = any(are_strict) and "." in name and not name.startswith("wukong.")
+        # A variable is meant to override the file.
+        if is_requested and (setting.variable or not (is_lax_on_purpose or may_be_anchor)):
+            target = "url: http://HOST/PATH" if are_strict else "plugin: NAME"
+            yield Slip(
+                "wukong.beforeSend",
+                f"{setting}: {cause}, so {field.effect}; move it into the hook's entry in wukong.beforeSend, as in "
+                f"[{{{target}, {field.name}: {strict_value}}}]",
+                generation=2,
+            )
+
+
+def _has_plugins(config: Config) -> bool:
+    return bool(config.plugin.install or glob.glob("*.wkp", root_dir=config.plugins_dir))
 
 
 def _advise_rotation(key: Key, keys: Mapping[str, Key]) -> str:
@@ -159,13 +239,17 @@ def _resembles(name: str, key: Key) -> bool:
     """Whether a lower-case name is a key's name in another section, with other separators, or with one typo."""
     if key.value_type.nested:
         name = re.sub(r"[._](url|plugin)$", "", name)
-    words = re.findall(r"[^\W_]+", name)[-_NAME_WORDS_LIMIT_COUNT:]
     spellings = _join_endings(key.path.lower().split("."))
     if key.path == "tokenAuthOn":
         spellings.append("tokenauth")
+    words = _split_name(name)
     return "old" not in words and any(
         _is_similar(ending, each) for ending in _join_endings(words) for each in spellings
     )
+
+
+def _split_name(name: str) -> list[str]:
+    return re.findall(r"[^\W_]+", name.lower())[-_NAME_WORDS_LIMIT_COUNT:]
 
 
 def _join_endings(words: list[str]) -> list[str]:
@@ -187,9 +271,7 @@ def _asks_for(key: Key, setting: Setting, config: Config) -> bool:
     """Whether a setting's value is meant to enable a protection."""
     if setting.is_empty_list:
         return key.path == "wukong.clientChannelTypes"
-    text = " ".join(map(str, setting.raw)) if isinstance(setting.raw, list) else str(setting.raw)
-    # Env files also keep a comment behind the value.
-    word = re.sub(r"\W", "", text.partition(" #")[0].lower())
+    word = _to_word(setting)
     is_negative = word in _NEGATIVE_WORDS or _is_similar(word, "false")
     match key.path:
         case "whitelistOffOfPerson":
@@ -197,10 +279,19 @@ def _asks_for(key: Key, setting: Setting, config: Config) -> bool:
         case "wukong.files.access":
             return _is_similar(word, "members")
         case "cluster.initNodes" | "cluster.seed":
-            entries = set(values.names.read(text))
+            entries = set(values.names.read(_to_text(setting)))
             others = [each for each in entries if not re.match(rf"0*{config.cluster.node_id}@", each)]
             if key.path == "cluster.seed":
                 return any(re.fullmatch(r"\d+@.+|(tcp://)?[^/]+:\d+", each) for each in others)
             # A single entry without an id may be this node.
             return any("@" in each or len(entries) > 1 for each in others)
     return not is_negative
+
+
+def _to_text(setting: Setting) -> str:
+    return " ".join(map(str, setting.raw)) if isinstance(setting.raw, list) else str(setting.raw)
+
+
+def _to_word(setting: Setting) -> str:
+    """Return a value in lower case, without the quotation marks and the comment that env files keep."""
+    return re.sub(r"\W", "", _to_text(setting).partition(" #")[0].lower())
