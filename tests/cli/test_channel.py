@@ -43,6 +43,34 @@ def test_uids_joined_by_a_comma_stay_one_user_with_a_warning(on_node: RunWukong,
     assert on_node("channel", "members", name).stdout == "c,d\ne\n"
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "channel add NAME ID ben",
+        "channel members ID",
+        "channel moderators NAME --remove ID",
+        "moderate unblock NAME ID",
+        "moderate list --in ID",
+        "retention show ID",
+        "user ID",
+    ],
+)
+def test_an_id_with_a_byte_order_mark_gets_a_warning(on_node: RunWukong, name: str, command: str) -> None:
+    result = on_node(*command.replace("NAME", name).replace("ID", f"\ufeff{name}").split())
+    assert f'"\\ufeff{name}" contains an invisible character' in result.stderr
+
+
+def test_ids_in_other_scripts_get_no_warning(on_node: RunWukong, name: str) -> None:
+    assert on_node("channel", "add", name, "小明", "ann lee", "👩\u200d💻").stderr == ""
+
+
+def test_commands_show_the_hints_of_the_server(on_node: RunWukong, name: str, caplog: pytest.LogCaptureFixture) -> None:
+    assert on_node("send", name, "hello", "--uid", "ann", "--http").exit_code == 0
+    assert "has no members except the sender" in caplog.text
+    assert on_node("channel", "add", name, "ann@example.com").exit_code == 0
+    assert "Use ids, not email addresses" in caplog.text
+
+
 def test_json_output(on_node: RunWukong, name: str) -> None:
     created = json_output(on_node("channel", "create", name, "ann", "--type", "community", "--json"))
     assert created == {"channel_id": name, "channel_type": 4, "members": ["ann"], "added": ["ann"], "existed": False}

@@ -14,8 +14,8 @@ import typer
 
 from wukong.cli.common import wukongim_args
 from wukong.cli.common.command import command
-from wukong.cli.common.help import Command, Group
-from wukong.cli.common.output import EXIT_USAGE, Result, warn
+from wukong.cli.common.help import Command, Group, placeholder
+from wukong.cli.common.output import EXIT_USAGE, Result, warn, warn_of_invisible_characters
 
 COMMAND_GROUPS: Final = {
     "Start": {
@@ -60,6 +60,8 @@ COMMAND_GROUPS: Final = {
     },
 }
 COMMANDS: Final = {name: target for commands in COMMAND_GROUPS.values() for name, target in commands.items()}
+# The placeholders of the arguments and options whose values are uids or channel ids.
+_ID_PLACEHOLDERS: Final = ("UID", "OTHER", "CHANNEL")
 
 
 def _print_version(is_requested: bool) -> None:
@@ -76,6 +78,15 @@ def _options(
     ] = False,
 ) -> None:
     """Declare the options of `wukong` itself, which precede the command: --version."""
+
+
+class _IdCheckingCommand(Command):
+    def invoke(self, ctx: Any) -> Any:  # any: typer's own
+        """Run the command, after a warning for each uid or channel id that only looks like the intended id."""
+        for parameter in self.params:
+            if placeholder(parameter).strip("[].") in _ID_PLACEHOLDERS and (value := ctx.params[parameter.name]):
+                warn_of_invisible_characters([value] if isinstance(value, str) else value)
+        return super().invoke(ctx)
 
 
 class _Commands(Group):
@@ -123,7 +134,7 @@ def _prepare_help(parent: typer.Typer) -> None:
         assert group.typer_instance is not None
         _prepare_help(group.typer_instance)
     for registered in parent.registered_commands:
-        registered.cls = Command
+        registered.cls = _IdCheckingCommand
         paragraphs = inspect.cleandoc(registered.callback.__doc__ or "").split("\n\n")
         registered.help = "\n\n".join(paragraph.replace("\n", " ") for paragraph in paragraphs)
 

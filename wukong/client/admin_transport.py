@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("wukong.client")
 
+HINT_HEADER: Final = "X-Wukong-Hint"
 EPOCH_HEADER: Final = "X-WK-Content-Epoch"
 ANSWER_LIMIT_BYTES: Final = 64 * 1024 * 1024
 CONNECTIONS_LIMIT_COUNT: Final = 32
@@ -213,7 +214,7 @@ class AdminTransport:
                     base_url = str(answer.url.with_query(None)).removesuffix(path)
                     raise ApiRefused(path, 301, 301, f"the API has moved to {base_url}: use that URL")
                 self._store_epoch(answer.headers.get(EPOCH_HEADER, ""))
-                if answer.status == 200 and (hint := answer.headers.get("X-Wukong-Hint")):
+                if answer.status == 200 and (hint := answer.headers.get(HINT_HEADER)):
                     self._log_hint(answer.url.raw_path, hint)
                 yield answer
         except asyncio.CancelledError:

@@ -315,6 +315,16 @@ def warn_of_joined_uids(uids: Iterable[str], advice: str = "separate several use
             warn(f'"{uid}" is treated as one user id; {advice}')
 
 
+def warn_of_invisible_characters(ids: Iterable[str]) -> None:
+    """Warn of ids with characters such as a byte-order mark. They are not removed, because such an id may exist."""
+    for text in ids:
+        if text.strip() and text != printable(text).strip():
+            warn(
+                f'"{text}" contains an invisible character or an outer space, which makes it a different id; if that '
+                "is a mistake, run the command again without that character"
+            )
+
+
 def confirm(question: str, *, as_json: bool = False, allow_unattended: bool = False) -> None:
     """Ask for confirmation before a risky action, and end the command unless the user agrees.
 
