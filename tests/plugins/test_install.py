@@ -20,6 +20,8 @@ HASH = "#sha256=" + hashlib.sha256(PROGRAM).hexdigest()
 @pytest.fixture
 async def url(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[str]:
     async def answer(request: web.Request) -> web.Response:
+        if "loop" in request.path:
+            raise web.HTTPFound(request.rel_url)
         headers = {"Policy": "a" * 9_000, **{f"Debug-{number}": "a" for number in range(150)}}
         return web.Response(body=PROGRAM, status=404 if "none" in request.path else 200, headers=headers)
 
@@ -54,3 +56,21 @@ async def test_files_with_another_hash_type_or_size_are_not_installed(
     told = [record.getMessage().removeprefix("plugin.install: could not install ") for record in caplog.records]
     assert [each.partition(": ")[0] for each in told] == ["none.wkp", "c.wkp", "large.wkp", "d.wkp"]
     assert "HTTP 404" in told[0] and "was expected" in told[1]
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "http://127.0.0.1:HIDDEN/HIDDEN@HOST/a.wkp",
+        "http://127.0.0.1:HIDDEN#HIDDEN@HOST/a.wkp",
+        "http://u:HIDDEN@127.0.0.1:port/a.wkp",
+        "http://127.0.0.1:HIDDEN/HIDDEN@a.wkp",
+        "http://HOST/loop.wkp?key=HIDDEN",
+    ],
+)
+async def test_a_failed_download_is_logged_without_the_secrets_in_its_url(
+    url: str, tmp_path: Path, caplog: pytest.LogCaptureFixture, form: str
+) -> None:
+    with caplog.at_level(logging.ERROR):
+        await install_plugins(tmp_path, (form.replace("HOST", url.removeprefix("http://")) + HASH,))
+    assert "could not install" in caplog.text and "HIDDEN" not in caplog.text

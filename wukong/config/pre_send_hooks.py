@@ -94,7 +94,9 @@ def _parse_entry(entry: object, path: str, errors: list[tuple[str, str]]) -> Pre
     for key, value in entry.items():
         name = _FIELD_NAMES.get(str(key).lower())
         if name is None:
-            errors.append((f"{path}.{key}", f"is unknown; the allowed fields are {', '.join(_FIELDS)}"))
+            # In braces, YAML reads the part of a password that follows a comma as a name without a value.
+            shown = key if value or str(key).lower().startswith(tuple(_FIELD_NAMES)) else values.MASK
+            errors.append((f"{path}.{shown}", f"is unknown; the allowed fields are {', '.join(_FIELDS)}"))
             continue
         attribute, value_type = _FIELDS[name]
         if value is None or value in ("", []):

@@ -5,12 +5,14 @@ import hashlib
 import logging
 import os
 import platform
+import re
 import sys
 from pathlib import Path
 from typing import Final
 
-from aiohttp import ClientError, ClientSession, ClientTimeout
+from aiohttp import ClientConnectorError, ClientError, ClientSession, ClientTimeout
 
+from wukong.config import values
 from wukong.errors import describe_error
 from wukong.limits import KIB, MIB
 from wukong.plugins.programs import SUFFIX
@@ -36,15 +38,34 @@ async def install_plugins(directory: Path, entries: tuple[str, ...]) -> None:
     for entry in entries:
         url, _, digest = entry.partition(_HASH)
         url = url.replace("${os}", sys.platform).replace("${arch}", _ARCHITECTURES.get(machine, machine))
-        path = directory / url.partition("?")[0].rpartition("/")[2]
+        path = directory / _extract_file_name(url)
         if not digest or path.suffix != SUFFIX or path.exists():
-            continue  # the check of the configuration reports a missing hash
+            continue  # the check of the configuration reports a missing hash and an invalid URL
         try:
             await _fetch(url, digest.lower(), path)
             log.info("installed the plugin %s", path.name)
         except (InstallFailed, ClientError, OSError, ValueError) as error:
-            # Not the whole URL: it may contain a password.
-            log.error("plugin.install: could not install %s: %s", path.name, describe_error(error))
+            name = _extract_file_name(str(values.url.show(url))) or "a plugin"
+            log.error("plugin.install: could not install %s: %s", name, _describe_failure(error, url))
+
+
+def _extract_file_name(url: str) -> str:
+    return url.partition("?")[0].split("://", 1)[-1].partition("/")[2].rpartition("/")[2]
+
+
+def _describe_failure(error: Exception, url: str) -> str:
+    """Describe a failed download without the secrets in its URL."""
+    if isinstance(error, InstallFailed):
+        return str(error)
+    # With these characters, the HTTP client takes the start of a password for the port.
+    has_clear_host = not re.search("[/?#]", values.split_user_info(url)[1])
+    # Other errors of the HTTP client quote the URL.
+    if has_clear_host and (isinstance(error, ClientConnectorError) or not isinstance(error, ClientError | ValueError)):
+        return describe_error(error)
+    return (
+        f"the download failed ({type(error).__name__}); check the URL, and percent-encode the special characters in "
+        "its user name and password, such as %2F for /"
+    )
 
 
 async def _fetch(url: str, digest: str, path: Path) -> None:

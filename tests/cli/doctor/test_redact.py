@@ -40,6 +40,7 @@ def test_short_secret_is_replaced_only_as_a_word() -> None:
         "managerToken: HIDDEN",
         "Authorization: Bearer HIDDEN",
         "GET http://user:HIDDEN@host/path",
+        "could not install a.wkp: http://user:HIDDEN/HIDDEN@host/a.wkp",
         "got eyJhbGciOi.eyJHIDDEN.HIDDEN from u",
         "console: http://127.0.0.1:5300/web/#login=HI-DDEN (single-use link, valid for 10 minutes)",
         'api_key="HI\\"DDEN HIDDEN"',
@@ -61,3 +62,9 @@ def test_a_short_value_in_a_query_does_not_mask_numbers() -> None:
 
 def test_a_url_that_cannot_be_parsed_is_masked_as_a_whole() -> None:
     assert environment_secrets({"WK_WEBHOOK_HTTPADDR": "http://u:pass[@h/"}) == {"http://u:pass[@h/"}
+
+
+@pytest.mark.parametrize("character", "/,#?@")
+def test_a_password_is_masked_even_if_it_is_not_percent_encoded(character: str) -> None:
+    redactor = Redactor(environment_secrets({"WK_PLUGIN_INSTALL": f"http://u:12{character}word@h/a.wkp"}))
+    assert redactor.redact(f"cannot use 12{character}word") == "cannot use ***"

@@ -11,13 +11,14 @@ from urllib.parse import parse_qsl, quote, unquote, urlsplit
 from wukong.channel.messages.files.ids import ID_PATTERN, TOKEN_PATTERN
 from wukong.config import MASK, Account, Config, config_keys
 from wukong.config.pre_send_hooks import PreSendHookConfig
+from wukong.config.values import split_user_info
 
 SHORT_CHARS: Final = 6
 """Shorter secrets are replaced only as whole words: "a" is part of every text."""
 
 _LOOKS_SECRET: Final = (
-    # user:password@ of a URL
-    (re.compile(r"(://)[^/\s@]+@"), rf"\1{MASK}@"),
+    # user:password@ of a URL, also with a slash in the password
+    (re.compile(r"(://)(?:[^/\s:\[]+:(?!\d+/)[^\s\"]+|[^/\s]+)@"), rf"\1{MASK}@"),
     # a JWT
     (re.compile(r"\beyJ[\w-]+\.[\w-]+\.[\w-]+"), MASK),
     (re.compile(r"(?i)\b(bearer\s+)\S+"), rf"\1{MASK}"),
@@ -75,7 +76,9 @@ def url_secrets(url: str) -> set[str]:
         return {url}
     # Masking a short value, as in ?v=1, would also mask that number in addresses and metrics.
     query_values = (value for _, value in parse_qsl(parts.query) if len(value) >= SHORT_CHARS)
-    return {parts.password or "", parts.netloc.rpartition("@")[0], parts.query, *query_values} - {""}
+    user_info = split_user_info(url)[1]
+    passwords = (parts.password or "", user_info.partition(":")[2])
+    return {*passwords, user_info, parts.query, *query_values} - {""}
 
 
 class Redactor:
