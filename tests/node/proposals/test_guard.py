@@ -16,6 +16,7 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings
 from wukong.errors import Unavailable
+from wukong.node.proposals import guard
 from wukong.node.proposals.callers import STALL_S, SocketState
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("idle_time")]
@@ -253,6 +254,20 @@ async def test_without_a_socket_a_busy_node_waits_until_it_would_have_noticed_a_
     closes += [True] * is_closed
     await cluster.pass_time(1)
     assert await is_refused(late) == is_closed != cluster.is_member()
+
+
+async def test_concurrent_joins_are_not_compared_in_pairs(cluster, monkeypatch):
+    comparisons = []
+
+    class Join:
+        def __ne__(self, other):
+            comparisons.append(other)
+            return False
+
+    monkeypatch.setattr(guard, "_kind_of", lambda *_: Join())
+    uids = [f"user {number}" for number in range(200)]
+    await asyncio.gather(*(cluster.request(2, PutChannel(TEAM, None, [uid])) for uid in uids))
+    assert all(map(cluster.is_member, uids)) and 0 < len(comparisons) < 10 * len(uids)
 
 
 @pytest.mark.parametrize("log_format", [CHANGE_RECORDS_FORMAT])

@@ -67,7 +67,8 @@ class Guard:
         self._states = states
         self._applied = applied
         self.callers = Callers(applied)
-        self._changes: defaultdict[int, list[_Change]] = defaultdict(list)  # changed key -> its changes, oldest first
+        # Changed key -> its changes, oldest first. Consecutive changes of one kind form a run, which is compared once.
+        self._changes: defaultdict[int, list[list[_Change]]] = defaultdict(list)
 
     def begin_request(
         self, is_connected: Callable[[], bool], read_socket: Callable[[], SocketState | None], *, is_new: bool = True
@@ -115,8 +116,7 @@ class Guard:
             return await submit(slot, command, partial(self._wrap, slot, caller, False))
         change, keys = _Change(_kind_of(command, subjects, submit)), keys_of(subjects)
         ends = self._ends_of_conflicts(change, keys)
-        for key in keys.changed:
-            self._changes[key].append(change)
+        runs = [(key, self._add_to_run(key, change)) for key in keys.changed]
         try:
             # If an earlier command were handed back while this one is in flight, the two would change places.
             for end in ends:
@@ -125,19 +125,29 @@ class Guard:
         finally:
             if change.is_over is not None:
                 change.is_over.set()
-            for key in keys.changed:
-                if len(changes := self._changes[key]) == 1:
+            for key, run in runs:
+                run.remove(change)
+                if not run:
+                    self._changes[key].remove(run)
+                if not self._changes[key]:
                     del self._changes[key]
-                else:
-                    changes.remove(change)
+
+    def _add_to_run(self, key: int, change: _Change) -> list[_Change]:
+        """Record a change of a key, and return the run that contains it."""
+        runs = self._changes[key]
+        if not runs or runs[-1][0].kind != change.kind:
+            runs.append([])
+        runs[-1].append(change)
+        return runs[-1]
 
     def _ends_of_conflicts(self, change: _Change, keys: Keys) -> list[asyncio.Event]:
         """The ends of this node's earlier changes that would overtake a new one, or be overtaken by it."""
         ends = {}
         for key in self._changes.keys() & (keys.checked + keys.checked_lists):
-            for other in self._changes[key]:
-                if other.kind != change.kind:
-                    ends[other] = other.is_over = other.is_over or asyncio.Event()
+            for run in self._changes[key]:
+                if run[0].kind != change.kind:
+                    for other in run:
+                        ends[other] = other.is_over = other.is_over or asyncio.Event()
         return list(ends.values())
 
     async def _attempt(self, slot: int, command: Command, caller: Caller, submit: Submit) -> Reply | None:
