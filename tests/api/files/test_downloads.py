@@ -213,3 +213,14 @@ async def test_a_report_does_not_bring_back_the_file_of_a_recalled_message(site)
     await site.recall(message_id)
     await site.user("b").in_group("report", message_id=message_id)
     assert (await site.api.request("GET", f"/file/reported?{urlencode({'file': url})}", None, {})).status == 404
+
+
+@pytest.mark.parametrize(("padding_count", "status_of_removed"), [(0, 404), (2_000, 200)], ids=["copy", "excerpt"])
+async def test_a_report_keeps_only_the_files_that_its_version_may_have_had(site, padding_count, status_of_removed):
+    removed_url, reported_url = await site.upload(DATA, "a"), await site.upload(DATA, "a")
+    message_id = await site.send(removed_url, reported_url)
+    await site.edit(message_id, 0, *map(str, range(padding_count)), reported_url)
+    await site.user("b").in_group("report", message_id=message_id)
+    await site.recall(message_id)
+    for url, status in ((removed_url, status_of_removed), (reported_url, 200)):
+        assert (await site.api.request("GET", f"/file/reported?{urlencode({'file': url})}", None, {})).status == status

@@ -15,7 +15,7 @@ from wukong.api.http.body import Uint8, Uint64
 from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, Refusal, get, post
-from wukong.channel.messages.deletion.report_copies import copy_prefix, has_copies
+from wukong.channel.messages.deletion.report_copies import copy_prefix
 from wukong.channel.messages.files.ids import slot_of_file
 from wukong.channel.messages.files.rows import FileRow, FileState
 from wukong.channel.messages.messages import undeleted_message
@@ -23,7 +23,7 @@ from wukong.channel.schema.field_types import MAX_I63
 from wukong.channel.schema.ids import has_reserved_characters
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State, scan_page
-from wukong.channel.users.report_rows import context_seqs, is_reported
+from wukong.channel.users.report_rows import context_seqs, is_reported, may_have_shown
 from wukong.constants import GROUP
 
 FILE: Final = "The file's URL, or the file id from that URL"
@@ -112,8 +112,11 @@ class FileRoutes:
             if (is_linked or is_context) and row.state is FileState.LIVE:
                 return True
             state = slots.local_slot_state(slot_of_file(file_id))
-            # A report has no copy after retention, or if the message was recalled first.
-            is_evidence = row.state is FileState.RELEASED and has_copies(state, row.part, row.seq)
+            # A report has no copy after retention, or if the message was recalled first. Its copy lacks a file that an
+            # edit had already removed.
+            is_evidence = row.state is FileState.RELEASED and any(
+                may_have_shown(copy, file_id.encode()) for copy in _read_copies(state, row.part, row.seq)
+            )
             return (row.state is FileState.LIVE or is_evidence) and is_reported(state, row.part, row.seq)
 
         await self._files.catch_up(file_id, 0)
@@ -122,8 +125,13 @@ class FileRoutes:
 
 def _is_in_report(state: State, part: bytes, seq: int, file_id: str) -> bool:
     """Whether a reported message names a file now, or did so when it was reported."""
-    copies, _ = scan_page(state, copy_prefix(part, seq), b"", _SEARCHED_COPIES_COUNT)
-    return _names_file(state, part, seq, file_id) or any(file_id.encode() in copy for _, copy in copies)
+    copies = _read_copies(state, part, seq)
+    return _names_file(state, part, seq, file_id) or any(file_id.encode() in copy for copy in copies)
+
+
+def _read_copies(state: State, part: bytes, seq: int) -> list[bytes]:
+    rows, _ = scan_page(state, copy_prefix(part, seq), b"", _SEARCHED_COPIES_COUNT)
+    return [copy for _, copy in rows]
 
 
 def _names_file(state: State, part: bytes, seq: int, file_id: str) -> bool:

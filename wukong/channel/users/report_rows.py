@@ -92,6 +92,11 @@ def reported_content(state: State, report: Report) -> ReportedContent | None:
     return None if row is None else _decode_content(row)
 
 
+def may_have_shown(copy_row: bytes, text: bytes) -> bool:
+    """Whether the reported version of a message may have contained a text. An excerpt can have lost it."""
+    return text in copy_row or _decode_content(copy_row).is_excerpt
+
+
 def is_reported(state: State, part: bytes, seq: int) -> bool:
     """Whether a message has an open report."""
     return seq > 0 and bool(scan_page(state, report_key(part, seq), b"", 1)[0])
