@@ -1,4 +1,4 @@
-"""scripts/setup after an interruption, in a project whose Python only imitates the installation."""
+"""scripts/setup after a failure or an interruption, in a project whose Python only imitates the installation."""
 
 import os
 import shutil
@@ -13,12 +13,14 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 RECORD = ".venv/lib/python3/site-packages/rocksdict-1.dist-info"
-# The step that STALL names waits for Ctrl-C. Like pip, it skips a package that has a record.
+# The step that FAIL names fails, and the one that STALL names waits for Ctrl-C. Like pip, it skips a package that has a record.
 PYTHON = f"""#!{sys.executable} -IS
 import os, shutil, signal, sys
 from pathlib import Path
 
 def step(name):
+    if os.environ.get("FAIL") == name:
+        sys.exit(1)
     if os.environ.get("STALL") == name:
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGINT])
         os.write(int(os.environ["STALLED"]), b"!")
@@ -35,6 +37,7 @@ if "venv" in sys.argv:
 elif "config" in sys.argv:
     print("index-url")
 elif "install" in sys.argv:
+    step("install")
     if "--editable" in sys.argv:
         Path(".venv/bin/wukong").touch(0o755)
     if "requirements.lock" in sys.argv and not os.path.exists("{RECORD}"):
@@ -61,7 +64,7 @@ def running_setup(project: Path, kind: str, stall: str = "") -> Iterator[subproc
     # The tests may run in the background, where Ctrl-C is ignored.
     launcher = "import os, signal, sys; signal.signal(signal.SIGINT, signal.SIG_DFL); os.execvp('bash', sys.argv[1:])"
     with subprocess.Popen(
-        [sys.executable, "-c", launcher, "bash", "-eu", project / "scripts/setup", kind],
+        [sys.executable, "-c", launcher, "bash", project / "scripts/setup", kind],
         env={**os.environ, "PYTHON": str(project / "python"), "STALL": stall, "STALLED": str(writer)},
         pass_fds=[writer],
         stderr=subprocess.PIPE,
@@ -103,6 +106,16 @@ def test_an_interrupted_update_is_repaired_although_an_earlier_run_has_finished(
     (project / missing).unlink()
     install(project, "runtime")
     assert (project / missing).exists()
+
+
+def test_a_failed_update_fails_the_script_and_is_repeated(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    install(project, "runtime")
+    (project / "requirements.lock").write_text("rocksdict==2")
+    monkeypatch.setenv("FAIL", "install")
+    with running_setup(project, "runtime") as setup:
+        assert setup.wait(60) == 1
+    monkeypatch.delenv("FAIL")
+    assert "Installing Wukong" in install(project, "runtime")
 
 
 def test_an_environment_of_conda_is_used_instead_of_deleted(project: Path) -> None:

@@ -37,7 +37,7 @@ def run(*command: str | Path, cwd: Path = ROOT) -> None:
 
 def build(folder: Path) -> None:
     """Install the packages, and build the page into `dist` of the folder."""
-    run("bash", "-c", "source scripts/setup team-chat")
+    run("scripts/setup", "team-chat")
     run("npm", "run", "build", "--", "--outDir", folder / "dist", cwd=EXAMPLE)
 
 
