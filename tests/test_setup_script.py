@@ -29,11 +29,13 @@ def step(name):
         sys.exit("Traceback" if name == "venv" else 1)
 
 if "venv" in sys.argv:
-    os.makedirs(".venv/bin")
-    Path(".venv/pyvenv.cfg").touch()
-    shutil.copy(sys.argv[0], ".venv/bin/python")
+    venv = Path(sys.argv[-1])
+    shutil.rmtree(venv, ignore_errors=True)
+    (venv / "bin").mkdir(parents=True)
+    (venv / "pyvenv.cfg").touch()
+    shutil.copy(sys.argv[0], venv / "bin/python")
     step("venv")
-    Path(".venv/bin/activate").touch()
+    (venv / "bin/activate").touch()
 elif "config" in sys.argv:
     print("index-url")
 elif "install" in sys.argv:
@@ -49,7 +51,8 @@ elif "install" in sys.argv:
 
 @pytest.fixture
 def project(tmp_path: Path) -> Path:
-    for name in ("pyproject.toml", "requirements.lock", "native/Cargo.toml", "native/src/lib.rs", "scripts/setup"):
+    inputs = ("pyproject.toml", "requirements.lock", "native/Cargo.toml", "native/src/lib.rs")
+    for name in (*inputs, "scripts/setup", "scripts/docs/requirements.txt"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
     (tmp_path / "python").write_text(PYTHON)
@@ -108,6 +111,13 @@ def test_an_interrupted_update_is_repaired_although_an_earlier_run_has_finished(
     assert (project / missing).exists()
 
 
+def test_after_an_installation_the_tests_are_compiled_again(project: Path) -> None:
+    install(project, "runtime")
+    (project / ".venv/compiled-quick").touch()
+    install(project, "dev")
+    assert not (project / ".venv/compiled-quick").exists()
+
+
 def test_a_failed_update_fails_the_script_and_is_repeated(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(project, "runtime")
     (project / "requirements.lock").write_text("rocksdict==2")
@@ -116,6 +126,18 @@ def test_a_failed_update_fails_the_script_and_is_repeated(project: Path, monkeyp
         assert setup.wait(60) == 1
     monkeypatch.delenv("FAIL")
     assert "Installing Wukong" in install(project, "runtime")
+
+
+@pytest.mark.parametrize(("kind", "venv"), [("runtime", ".venv"), ("docs", "scripts/docs/.venv")])
+def test_after_an_upgrade_of_python_the_packages_are_installed_again(project: Path, kind: str, venv: str) -> None:
+    install(project, "runtime")
+    install(project, kind)
+    assert install(project, kind) == ""
+    # A real Python without any packages, as the link in a venv leads to after the upgrade.
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", project / "upgraded"], check=True, timeout=60)
+    (project / venv / "bin/python").write_text(f'#!/bin/sh\nexec "{project}/upgraded/bin/python" "$@"')
+    assert "Installing" in install(project, kind)
+    assert install(project, kind) == ""
 
 
 def test_an_environment_of_conda_is_used_instead_of_deleted(project: Path) -> None:
