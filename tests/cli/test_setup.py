@@ -87,6 +87,13 @@ def test_the_samples_are_made_of_the_templates() -> None:
     assert {name: (DEPLOY / name).read_text() for name in samples} == samples, "run scripts/generate-deploy"
 
 
+@pytest.mark.parametrize("unit", [UNIT, JOB])
+def test_a_service_keeps_running_if_the_kernel_kills_a_child_for_lack_of_memory(machine: Machine, unit: str) -> None:
+    machine.configure({})
+    machine.set_up()
+    assert "OOMPolicy=continue" in directives(machine.files()[unit])
+
+
 def test_for_the_settings_of_the_samples_it_writes_the_samples(machine: Machine) -> None:
     machine.configure({"webhook.httpAddr": "http://127.0.0.1:8080/webhook"})
     machine.set_up()
