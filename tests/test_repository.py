@@ -55,7 +55,7 @@ def test_the_sample_configuration_has_known_keys_and_comments_out_their_defaults
 def find_python(
     folder: Path, versions: dict[str, tuple[int, int]], *tools: str, **variables: str
 ) -> subprocess.CompletedProcess[str]:
-    """Run the function of scripts/setup on a machine that has only these Pythons and tools."""
+    """Run the function of scripts/setup on a machine that has only these Pythons and tools, and no network."""
     for name, version in versions.items():
         stub = f'#!/bin/sh\n[ "$1" = -c ] || {{ echo "Python {version[0]}.{version[1]}"; exit; }}\n'
         stub += f'exec {shlex.quote(sys.executable)} -c "import sys; sys.version_info = {version}; ${{2#*; }}"\n'
@@ -64,14 +64,14 @@ def find_python(
         (folder / name).chmod(0o755)
     for tool in tools:
         (folder / tool).touch(0o755)
-    return run_setup("find_python", folder, **variables)
+    return run_setup("download_python() { return 1; }; find_python", folder, **variables)
 
 
 def run_setup(command: str, folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:
     """Run a function of scripts/setup with only the programs in the folder."""
     functions = re.findall(r"^\w+\(\) \{.*?^\}", (ROOT / "scripts/setup").read_text(), re.MULTILINE | re.DOTALL)
     bash = [shutil.which("bash") or "", "-euc", "\n".join([*functions, command])]
-    environment = {"PATH": str(folder), "HOME": str(folder), **variables}
+    environment = {"PATH": str(folder), "HOME": str(folder), "root": str(folder), **variables}
     return subprocess.run(bash, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
 
@@ -125,9 +125,18 @@ def test_setup_installs_a_missing_venv_package_for_root_and_names_it_to_others(u
         apt-get() {{ [[ "$*" != *install*python3.13-venv ]] || has_venv=1; }}
         python() {{ if [[ "$2" = *version_info* ]]; then echo python3.13-venv; else [ -n "${{has_venv:-}}" ]; fi; }}
     """
-    ended = run_setup(f"{machine} create_venv python", tmp_path)
+    ended = run_setup(f"{machine} create_venv python .venv", tmp_path)
     assert ended.returncode == (1 if uid else 0), ended.stderr
     assert ("sudo apt install python3.13-venv" in ended.stderr) == (uid != 0)
+
+
+def test_the_scripts_that_test_other_pythons_find_the_downloaded_one(tmp_path: Path) -> None:
+    python = tmp_path / ".python/cpython-3.14.1-linux/bin/python3.14"
+    python.parent.mkdir(parents=True)
+    python.write_text("#!/bin/sh\necho 3.14.01 downloaded")
+    python.chmod(0o755)
+    command = ["bash", "-euc", 'source "$0"; list_pythons', str(ROOT / "scripts/lib/pythons.sh")]
+    assert "downloaded" in subprocess.check_output(command, cwd=tmp_path, text=True, timeout=60).splitlines()
 
 
 def test_the_top_level_of_scripts_has_only_commands() -> None:

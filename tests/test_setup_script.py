@@ -13,7 +13,8 @@ import pytest
 
 ROOT = Path(__file__).parents[1]
 RECORD = ".venv/lib/python3/site-packages/rocksdict-1.dist-info"
-# The step that FAIL names fails, and the one that STALL names waits for Ctrl-C. Like pip, it skips a package that has a record.
+# The step that FAIL names fails, and the one that STALL names waits for Ctrl-C.
+# Like pip, this Python skips a package that has a record.
 PYTHON = f"""#!{sys.executable} -IS
 import os, shutil, signal, sys
 from pathlib import Path
@@ -36,8 +37,20 @@ if "venv" in sys.argv:
     shutil.copy(sys.argv[0], venv / "bin/python")
     step("venv")
     (venv / "bin/activate").touch()
+elif "sys.version_info <" in sys.argv[-1]:
+    sys.exit(Path(sys.argv[0]).parent.name == "unsupported")
+elif "ensurepip" in sys.argv[-1]:
+    step("ensurepip")
 elif "config" in sys.argv:
     print("index-url")
+elif sys.argv[-3:] == ["--constraint", "requirements.lock", "uv"]:
+    step("uv")
+    shutil.copy(sys.argv[0], Path(sys.argv[0]).with_name("uv"))
+elif sys.argv[1:3] == ["python", "install"]:
+    folder = Path(os.environ["UV_PYTHON_INSTALL_DIR"], f"cpython-{{sys.argv[-1]}}.1-linux/bin")
+    folder.mkdir(parents=True)
+    step("download")
+    shutil.copy(sys.argv[0], folder / f"python{{sys.argv[-1]}}")
 elif "install" in sys.argv:
     step("install")
     if "--editable" in sys.argv:
@@ -50,14 +63,29 @@ elif "install" in sys.argv:
 
 
 @pytest.fixture
-def project(tmp_path: Path) -> Path:
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    project = tmp_path / "a clone"
     inputs = ("pyproject.toml", "requirements.lock", "native/Cargo.toml", "native/src/lib.rs")
     for name in (*inputs, "scripts/setup", "scripts/docs/requirements.txt"):
-        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(ROOT / name, tmp_path / name)
-    (tmp_path / "python").write_text(PYTHON)
-    (tmp_path / "python").chmod(0o755)
-    return tmp_path
+        (project / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(ROOT / name, project / name)
+    (project / "python").write_text(PYTHON)
+    (project / "python").chmod(0o755)
+    monkeypatch.setenv("PYTHON", str(project / "python"))
+    return project
+
+
+@pytest.fixture
+def unsupported_python(project: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The only Python on a PATH that otherwise has just the tools that the script needs."""
+    folder = tmp_path / "unsupported"
+    folder.mkdir()
+    for tool in ("bash", "cat", "cksum", "dirname", "id", "rm"):
+        (folder / tool).symlink_to(shutil.which(tool) or tool)
+    monkeypatch.setenv("PATH", str(folder))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    monkeypatch.delenv("PYTHON")
+    return shutil.copy(project / "python", folder / "python3")
 
 
 @contextmanager
@@ -68,7 +96,7 @@ def running_setup(project: Path, kind: str, stall: str = "") -> Iterator[subproc
     launcher = "import os, signal, sys; signal.signal(signal.SIGINT, signal.SIG_DFL); os.execvp('bash', sys.argv[1:])"
     with subprocess.Popen(
         [sys.executable, "-c", launcher, "bash", project / "scripts/setup", kind],
-        env={**os.environ, "PYTHON": str(project / "python"), "STALL": stall, "STALLED": str(writer)},
+        env={**os.environ, "STALL": stall, "STALLED": str(writer)},
         pass_fds=[writer],
         stderr=subprocess.PIPE,
         text=True,
@@ -82,6 +110,13 @@ def running_setup(project: Path, kind: str, stall: str = "") -> Iterator[subproc
             os.close(reader)
             with suppress(ProcessLookupError):
                 os.killpg(setup.pid, signal.SIGKILL)
+
+
+def run_failing_setup(project: Path) -> str:
+    with running_setup(project, "runtime") as setup:
+        output = setup.communicate(timeout=60)[1]
+    assert setup.returncode == 1, output
+    return output
 
 
 def install(project: Path, kind: str) -> str:
@@ -122,8 +157,7 @@ def test_a_failed_update_fails_the_script_and_is_repeated(project: Path, monkeyp
     install(project, "runtime")
     (project / "requirements.lock").write_text("rocksdict==2")
     monkeypatch.setenv("FAIL", "install")
-    with running_setup(project, "runtime") as setup:
-        assert setup.wait(60) == 1
+    run_failing_setup(project)
     monkeypatch.delenv("FAIL")
     assert "Installing Wukong" in install(project, "runtime")
 
@@ -153,3 +187,45 @@ def test_a_script_says_that_it_waits_for_the_installation_of_another(project: Pa
         assert second.stderr is not None and second.stderr.readline().startswith("Waiting for another script")
         os.killpg(first.pid, signal.SIGINT)
         assert second.wait(60) == 0
+
+
+@pytest.mark.usefixtures("unsupported_python")
+def test_without_a_supported_python_one_is_downloaded_once_even_if_the_project_moves(project: Path) -> None:
+    assert "Downloading Python 3.14" in install(project, "runtime")
+    assert [path.name for path in (project / ".python").iterdir()] == ["cpython-3.14.1-linux"]
+    assert install(project, "runtime") == ""
+    output = install(project.rename(project.with_name("moved")), "runtime")
+    assert "Creating .venv" in output and "Downloading" not in output
+
+
+@pytest.mark.usefixtures("unsupported_python")
+@pytest.mark.parametrize("step", ["venv", "uv", "download"])
+def test_ctrl_c_ends_the_download_of_python_quietly_and_the_next_run_repeats_it(project: Path, step: str) -> None:
+    with running_setup(project, "runtime", stall=step) as setup:
+        os.killpg(setup.pid, signal.SIGINT)
+        output = setup.communicate(timeout=60)[1]
+    assert setup.returncode == 130 and len(output.splitlines()) == 1
+    assert "Downloading Python 3.14" in install(project, "runtime")
+
+
+@pytest.mark.usefixtures("unsupported_python")
+@pytest.mark.parametrize("step", ["ensurepip", "uv", "download"])
+def test_if_the_download_of_python_fails_the_script_says_how_to_install_it(
+    project: Path, step: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FAIL", step)
+    output = run_failing_setup(project)
+    assert "Downloading Python 3.14" in output and "uv python install 3.14" in output
+    assert ("sudo apt install" in output) == (step == "ensurepip")
+
+
+def test_a_python_that_the_user_has_named_is_not_replaced_by_a_download(
+    project: Path, unsupported_python: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTHON", str(unsupported_python))
+    assert run_failing_setup(project).startswith("Wukong needs Python")
+
+
+def test_without_any_python_the_script_only_says_how_to_install_one(project: Path, unsupported_python: Path) -> None:
+    unsupported_python.unlink()
+    assert run_failing_setup(project).startswith("Wukong needs Python")

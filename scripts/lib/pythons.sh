@@ -1,10 +1,12 @@
 # shellcheck shell=bash
 # Sourced by the scripts that test with other versions of Python.
 
-# Prints the paths of the supported Pythons on this machine, oldest first.
+# Prints the paths of the supported Pythons on this machine, oldest first. Call it in the project's root, where
+# scripts/setup may have downloaded one.
 list_pythons() {
     local candidate
-    for candidate in python3 python3.{11..14} "${PYENV_ROOT:-${HOME:-}/.pyenv}"/versions/3.*/bin/python3; do
+    for candidate in python3 python3.{11..14} "${PYENV_ROOT:-${HOME:-}/.pyenv}"/versions/3.*/bin/python3 \
+        "$PWD"/.python/cpython-3.14.*/bin/python3.14; do
         "$candidate" -c 'import sys
 if (3, 11) <= sys.version_info < (3, 15):
     print("%d.%02d.%02d" % sys.version_info[:3], sys.executable)' 2>/dev/null || true
