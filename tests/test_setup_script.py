@@ -146,6 +146,7 @@ def test_an_interrupted_update_is_repaired_although_an_earlier_run_has_finished(
     assert (project / missing).exists()
 
 
+@pytest.mark.slow
 def test_after_an_installation_the_tests_are_compiled_again(project: Path) -> None:
     install(project, "runtime")
     (project / ".venv/compiled-quick").touch()
@@ -153,6 +154,7 @@ def test_after_an_installation_the_tests_are_compiled_again(project: Path) -> No
     assert not (project / ".venv/compiled-quick").exists()
 
 
+@pytest.mark.slow
 def test_a_failed_update_fails_the_script_and_is_repeated(project: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     install(project, "runtime")
     (project / "requirements.lock").write_text("rocksdict==2")
@@ -162,6 +164,7 @@ def test_a_failed_update_fails_the_script_and_is_repeated(project: Path, monkeyp
     assert "Installing Wukong" in install(project, "runtime")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "venv"), [("runtime", ".venv"), ("docs", "scripts/docs/.venv")])
 def test_after_an_upgrade_of_python_the_packages_are_installed_again(project: Path, kind: str, venv: str) -> None:
     install(project, "runtime")
@@ -189,6 +192,7 @@ def test_a_script_says_that_it_waits_for_the_installation_of_another(project: Pa
         assert second.wait(60) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("unsupported_python")
 def test_without_a_supported_python_one_is_downloaded_once_even_if_the_project_moves(project: Path) -> None:
     assert "Downloading Python 3.14" in install(project, "runtime")
@@ -198,6 +202,7 @@ def test_without_a_supported_python_one_is_downloaded_once_even_if_the_project_m
     assert "Creating .venv" in output and "Downloading" not in output
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("unsupported_python")
 @pytest.mark.parametrize("step", ["venv", "uv", "download"])
 def test_ctrl_c_ends_the_download_of_python_quietly_and_the_next_run_repeats_it(project: Path, step: str) -> None:
@@ -208,6 +213,7 @@ def test_ctrl_c_ends_the_download_of_python_quietly_and_the_next_run_repeats_it(
     assert "Downloading Python 3.14" in install(project, "runtime")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("unsupported_python")
 @pytest.mark.parametrize("step", ["ensurepip", "uv", "download"])
 def test_if_the_download_of_python_fails_the_script_says_how_to_install_it(
