@@ -13,7 +13,7 @@ import pytest
 from tests.channel.environment import ChannelEnvironment
 from tests.channel.steps import Step, naming, random_steps
 from tests.released import apply
-from tests.support.released import COMMITS, FORMATS, NEWEST, files_of, released_program, text_of
+from tests.support.released import COMMITS, FORMATS, NEWEST, RELEASES, files_of, released_program, text_of
 from tests.support.server import ROOT
 from wukong.channel.commands import (
     BeginUpload,
@@ -36,25 +36,9 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.rows import Settings, decode_settings, encode
 
-NEWEST_TAG = {
-    "0.1": 36,
-    "0.2": 43,
-    "0.3": 55,
-    "0.4": 70,
-    "0.5": 73,
-    "0.6": 80,
-    "0.7": 87,
-    "0.8": 100,
-    "0.9": 102,
-    "0.10": 111,
-    "0.11": 111,
-    "0.12": 111,
-    "0.13": 111,
-    "0.14": 111,
-}
 NEWER_COMMANDS: dict[str, tuple[type[Command], ...]] = {
-    version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > newest)
-    for version, newest in NEWEST_TAG.items()
+    version: tuple(each for each in Command.__subclasses__() if int(each.__struct_config__.tag or 0) > highest_tag)
+    for version, (_, _, highest_tag) in RELEASES.items()
 }
 """Version -> commands of newer formats, which nodes propose only once all understand them. Tags only rise."""
 

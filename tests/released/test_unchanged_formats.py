@@ -15,13 +15,14 @@ from tests.released.write import call_of
 from tests.scenarios.backups import started
 from tests.support.files import download, file_settings, upload
 from tests.support.http import open_api, payload_of
-from tests.support.released import FORMATS, released_program
+from tests.support.released import FORMATS, NEWEST, released_program
 from tests.support.server import ROOT, ServerProcess
 from tests.support.waiting import TIMEOUT_S
 from wukong.backup import manifest, slot_file
 from wukong.channel.schema.formats import NEWEST_FORMAT
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("release", ["0.10", "0.11", "0.12", "0.13", "0.14"])]
+WITH_LAST_RELEASED_FORMAT = [version for version in FORMATS if FORMATS[version] == FORMATS[NEWEST]]
+pytestmark = [pytest.mark.timeout(300), pytest.mark.parametrize("release", WITH_LAST_RELEASED_FORMAT)]
 
 CHAT = {"channel_id": "lunch", "channel_type": 2}
 
