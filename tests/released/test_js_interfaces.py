@@ -190,6 +190,7 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
         (NEWEST, "server", ["backend", "offline", "outbox"]),
         (NEWEST, "package", ["private-files"]),
         (NEWEST, "server", ["private-files"]),
+        (NEWEST, "nothing", ["resuming-bot"]),
     ],
 )
 def test_the_tests_of_a_released_package_still_pass(
@@ -213,6 +214,8 @@ def test_the_tests_of_a_released_package_still_pass(
             shutil.copytree(package_of(earlier), project / f"released-{earlier}")
     if "private-files" in scripts:
         own = merged(own, {"files": {"access": "members"}})
+    if "resuming-bot" in scripts:
+        (project / "resuming_bot.mjs").write_text(text_of(COMMITS[version], "examples/resuming_bot.mjs"))
     server = ServerProcess(project / "server", {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": own})
     if released_part == "page":
         shutil.copy(package_of(version) / "wukong-client.js", project / INSTALLED)
