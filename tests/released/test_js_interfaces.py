@@ -169,36 +169,28 @@ def test_todays_types_can_replace_the_released_ones(project: Path, version: str,
 @pytest.mark.parametrize(
     ("version", "released_part", "scripts"),
     [
-        ("0.4", "page", ["package"]),
+        *((version, "page", ["package"]) for version in VERSIONS),
         ("0.4", "package", ["package"]),
         # These include the tests of 0.4, adapted to the more exact unread counts that the client has since 0.5.
         ("0.5", "nothing", ["backend", "package", "client"]),
-        ("0.5", "page", ["package"]),
         ("0.5", "package", ["backend", "client"]),
         ("0.5", "server", ["client"]),
         ("0.6", "nothing", ["backend", "package", "client"]),
-        ("0.6", "page", ["package"]),
         ("0.6", "package", ["backend", "client"]),
         ("0.6", "server", ["client"]),
-        ("0.7", "page", ["package"]),
-        ("0.8", "page", ["package"]),
         # This server has files, but no call `file_urls`.
         ("0.8", "server", ["files"]),
-        ("0.9", "page", ["package"]),
         # This server has private files, but sends no `key_version`.
         ("0.9", "server", ["private-files"]),
         ("0.10", "nothing", ["backend"]),
-        ("0.10", "page", ["package"]),
-        ("0.11", "page", ["package"]),
-        ("0.12", "page", ["package"]),
         (NEWEST, "nothing", ["backend", "package", "client"]),
-        (NEWEST, "page", ["package"]),
         (NEWEST, "package", ["backend", "client", "files"]),
         (NEWEST, "server", ["client", "files"]),
         (NEWEST, "nothing", ["offline", "outbox", "mini-program"]),
         (NEWEST, "server", ["backend", "offline", "outbox"]),
         (NEWEST, "package", ["private-files"]),
         (NEWEST, "server", ["private-files"]),
+        (NEWEST, "nothing", ["resuming-bot"]),
     ],
 )
 def test_the_tests_of_a_released_package_still_pass(
@@ -222,6 +214,8 @@ def test_the_tests_of_a_released_package_still_pass(
             shutil.copytree(package_of(earlier), project / f"released-{earlier}")
     if "private-files" in scripts:
         own = merged(own, {"files": {"access": "members"}})
+    if "resuming-bot" in scripts:
+        (project / "resuming_bot.mjs").write_text(text_of(COMMITS[version], "examples/resuming_bot.mjs"))
     server = ServerProcess(project / "server", {"tokenAuthOn": True, "managerToken": TOKEN, "wukong": own})
     if released_part == "page":
         shutil.copy(package_of(version) / "wukong-client.js", project / INSTALLED)
