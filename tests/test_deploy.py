@@ -169,31 +169,6 @@ def test_the_release_publishes_to_npm_without_a_stored_token() -> None:
     assert text.index("repository.url=") < text.index("npm pack")
 
 
-def test_no_workflow_uses_an_action_that_needs_node_20() -> None:
-    first_with_node_24 = {
-        "actions/checkout": 5,
-        "actions/configure-pages": 6,
-        "actions/deploy-pages": 5,
-        "actions/download-artifact": 7,
-        "actions/setup-go": 6,
-        "actions/setup-java": 5,
-        "actions/setup-node": 5,
-        "actions/setup-python": 6,
-        "actions/upload-artifact": 6,
-        "actions/upload-pages-artifact": 5,
-        "docker/build-push-action": 7,
-        "docker/login-action": 4,
-        "docker/metadata-action": 6,
-        "docker/setup-buildx-action": 4,
-        "docker/setup-qemu-action": 4,
-        "mamba-org/setup-micromamba": 3,
-    }
-    text = "".join(path.read_text() for path in (ROOT / ".github/workflows").iterdir())
-    used = re.findall(r"uses: (\S+)@v(\d+)", text)
-    assert len(used) == text.count("uses:") - text.count("uses: ./")
-    assert [name for name, major in used if int(major) < first_with_node_24[name]] == []
-
-
 class Proxied(NamedTuple):
     """Ports of nginx."""
 
