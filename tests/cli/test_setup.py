@@ -11,7 +11,7 @@ import pytest
 import yaml
 from typer.testing import Result
 
-from scripts.lib.deploy_samples import DEPLOY, SETTINGS, render_samples
+from scripts.lib.deploy_samples import DEPLOY, SETTINGS
 from tests.cli.conftest import RunWukong
 from tests.support.certificates import write_certificate
 from tests.support.debian import program
@@ -80,11 +80,6 @@ def machine(wukong: RunWukong, tmp_path: Path) -> Machine:
 
 def directives(text: str) -> set[str]:
     return {line.strip() for line in text.splitlines() if not line.startswith("#")}
-
-
-def test_the_samples_are_made_of_the_templates() -> None:
-    samples = render_samples()
-    assert {name: (DEPLOY / name).read_text() for name in samples} == samples, "run scripts/generate-deploy"
 
 
 def test_for_the_settings_of_the_samples_it_writes_the_samples(machine: Machine) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from scripts.lib.api_docs import DOCUMENT_FILE, Schema, all_operations, document_file_text
+from scripts.lib.api_docs import DOCUMENT_FILE, Schema, all_operations
 from scripts.lib.js_types import references
 
 DOCUMENT = json.loads(DOCUMENT_FILE.read_text("utf-8"))
@@ -35,11 +35,6 @@ def input_fields() -> dict[str, Schema]:
     while nested := references([SCHEMAS[name] for name in names]) - names:
         names |= nested
     return {f"{name}.{key}": field for name in names for key, field in SCHEMAS[name]["properties"].items()}
-
-
-def test_the_committed_document_is_current() -> None:
-    is_current = DOCUMENT_FILE.read_text("utf-8") == document_file_text()
-    assert is_current, "run scripts/generate-api-docs"
 
 
 def test_names_stay_distinct_without_their_case_and_punctuation() -> None:

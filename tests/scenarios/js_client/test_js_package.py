@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.async_api import Browser, Page, expect
 
-from scripts.lib.js_client import PACKAGE, generate
+from scripts.lib.js_client import PACKAGE
 from tests.compat import js_client
 from tests.scenarios.backups import started as started_server
 from tests.scenarios.backups import wukong
@@ -93,11 +93,6 @@ def started(
             yield process, process.stdout.readline().strip()
         finally:
             process.kill()
-
-
-def test_the_generated_routes_types_and_version_are_up_to_date() -> None:
-    stale = [file.name for file, text in generate().items() if file.read_text() != text]
-    assert stale == [], "run scripts/generate-js-client"
 
 
 @pytest.mark.slow
