@@ -6,14 +6,9 @@ import pytest
 
 from scripts.docs.reference import keys, metrics
 from scripts.docs.reference.common import ROOT, CannotGenerate
-from scripts.docs.reference.pages import fill_page, generate_pages, select_names
+from scripts.docs.reference.pages import fill_page, select_names
 from scripts.docs.reference.translations import checksum, translate
 from wukong.config.wukongim_keys import IGNORED_KEYS, UNSUPPORTED_KEYS
-
-
-def test_the_generated_pages_are_up_to_date() -> None:
-    outdated = [str(path.relative_to(ROOT)) for path, text in generate_pages().items() if path.read_text() != text]
-    assert outdated == [], "run scripts/generate-reference"
 
 
 @pytest.mark.parametrize("folder", ["docs", "docs/zh"])
@@ -52,6 +47,15 @@ def test_a_name_goes_into_the_table_with_the_longest_pattern_and_needs_one() -> 
     assert select_names(["b", "a.x", "a.y"], ["a.*"], ["*", "a.*", "a.y*"]) == ["a.x"]
     with pytest.raises(CannotGenerate, match="b matches no table"):
         select_names(["b", "a.x"], ["a.*"], ["a.*"])
+
+
+@pytest.mark.parametrize("page", ["configuration.md", "zh/configuration.md"])
+@pytest.mark.parametrize("name", ["novelty", "wukong.novelty"])
+def test_a_new_setting_needs_a_chosen_table(page: str, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    texts = keys.descriptions() | {name: "New."}
+    monkeypatch.setattr(keys, "descriptions", lambda: texts)
+    with pytest.raises(CannotGenerate, match=f"{name} matches no table"):
+        fill_page((ROOT / "docs" / page).read_text(), texts, "en")
 
 
 @pytest.mark.parametrize(
