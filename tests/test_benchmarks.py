@@ -83,6 +83,7 @@ def test_every_documented_benchmark_is_run_here() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", SHORT_OPTIONS)
 def test_a_benchmark_runs_and_prints_numbers(name: str) -> None:
@@ -95,6 +96,7 @@ def test_a_benchmark_runs_and_prints_numbers(name: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_the_endurance_mode_reports_the_growth_of_each_process() -> None:
     command = [sys.executable, "-m", "benchmarks.day", "--scale=0.001", "--endurance=0", "--workers=1"]

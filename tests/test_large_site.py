@@ -54,6 +54,7 @@ def test_the_disk_counts_each_missing_page_for_the_thread_that_reads_it(tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.timeout(300)
 def test_every_command_runs_on_a_tiny_site_and_leaves_no_copy(tmp_path: Path) -> None:
     site, seed = tmp_path / "site", 1

@@ -48,6 +48,7 @@ def plant_leftovers(project: Path, package: str) -> set[Path]:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_wheel_has_exactly_the_package_and_leaves_nothing_for_the_build_of_another_version(clone: Path) -> None:
     package = {path.relative_to(clone).as_posix() for path in (clone / "wukong").rglob("*") if path.is_file()}
     planted = plant_leftovers(clone, "wukong")
@@ -63,6 +64,7 @@ def test_the_wheel_has_exactly_the_package_and_leaves_nothing_for_the_build_of_a
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_the_wheel_of_the_sdk_has_no_leftovers(clone: Path) -> None:
     plant_leftovers(clone / "sdk", "wukong_client")
     built = build_without_cargo(clone / "sdk")
@@ -72,6 +74,7 @@ def test_the_wheel_of_the_sdk_has_no_leftovers(clone: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 def test_a_build_that_requires_the_codec_fails_without_cargo(clone: Path) -> None:
     built = build_without_cargo(clone, WUKONG_REQUIRE_CODEC="1")
     assert built.returncode != 0 and "/missing" in built.stderr

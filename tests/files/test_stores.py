@@ -29,7 +29,10 @@ from wukong.files.probe import Probe
 from wukong.files.store import CHUNK_BYTES, FileMissing, FileStore, StoredFile, StoreError, object_name
 from wukong.limits import MIB
 
-BUCKETS = [pytest.param(name, marks=pytest.mark.slow) for name in ("seaweed", "minio", "minio with versions")]
+BUCKETS = [
+    pytest.param(name, marks=(pytest.mark.slow, pytest.mark.long))
+    for name in ("seaweed", "minio", "minio with versions")
+]
 
 
 def open_bucket(request: pytest.FixtureRequest) -> Bucket:

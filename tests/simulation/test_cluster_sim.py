@@ -148,7 +148,8 @@ def test_invariants_hold_with_every_outcome_of_a_cold_read(nodes: int, workers: 
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    "bug", [pytest.param(name, marks=() if BUGS[name].cold else pytest.mark.slow) for name in BUGS]
+    "bug",
+    [pytest.param(name, marks=() if BUGS[name].cold else (pytest.mark.slow, pytest.mark.exhaustive)) for name in BUGS],
 )
 def test_a_planted_bug_is_found(bug: str) -> None:
     result = find_bug(bug)

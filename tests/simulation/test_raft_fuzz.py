@@ -48,6 +48,7 @@ def test_random_schedules_violate_nothing(nodes: int, first: int, count: int) ->
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize("safeguard", DETECTED)
 def test_the_fuzzer_detects_a_missing_safeguard(safeguard: str) -> None:
     members, first = DETECTED[safeguard]

@@ -42,7 +42,7 @@ def draw_plan(seed: int) -> object:
     site = rng.choice((1, 3)), rng.random() < 0.5, rng.choice(("0.7", "0.8", "", ""))
     plan = Plan(seed, *site, [each for each in rng.sample(EVENTS, len(EVENTS)) if each.__name__ not in WITHOUT])
     marker = pytest.mark.cluster if plan.node_count > 1 else pytest.mark.slow
-    return pytest.param(plan, marks=marker, id=str(seed))
+    return pytest.param(plan, marks=(marker, pytest.mark.long), id=str(seed))
 
 
 @pytest.mark.parametrize("plan", [draw_plan(seed) for seed in SEEDS])

@@ -74,7 +74,7 @@ class Site:
                 await asyncio.sleep(0.05)
 
 
-@pytest.fixture(params=["directory", "bucket"])
+@pytest.fixture(params=["directory", pytest.param("bucket", marks=pytest.mark.long)])
 async def site(own_server, request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Site]:
     if request.param == "bucket":
         seaweed = request.getfixturevalue("seaweed")

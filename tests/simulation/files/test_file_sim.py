@@ -35,6 +35,7 @@ async def _claim_success(*arguments: Any) -> bool:
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [

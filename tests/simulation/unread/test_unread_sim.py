@@ -50,6 +50,7 @@ _NEW_DIGESTS = SimpleNamespace(sha256=lambda data: SimpleNamespace(hexdigest=lam
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     ("owner", "name", "bug", "violation"),
     [
