@@ -1,4 +1,4 @@
-"""Pytest plugin of `scripts/test all`: slow files start first, so that no process ends the run alone with one."""
+"""Pytest plugin of `scripts/test`: slow files start first, so that no process ends a long run alone with one."""
 
 import pytest
 

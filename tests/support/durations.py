@@ -1,0 +1,27 @@
+"""Pytest plugin of `scripts/test`: prints the files and the groups of tests that took the most time.
+
+The times include setup and teardown. Tests run in several processes, so the sum exceeds the duration of the run.
+"""
+
+from collections import defaultdict
+
+import pytest
+
+_SHOWN_ROWS = 20
+
+_seconds_by_file: dict[str, float] = defaultdict(float)
+_seconds_by_group: dict[str, float] = defaultdict(float)
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    _seconds_by_file[report.nodeid.partition("::")[0]] += report.duration
+    if group := dict(report.user_properties).get("group"):
+        _seconds_by_group[str(group)] += report.duration
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    for title, seconds in (("slowest files", _seconds_by_file), ("slowest groups", _seconds_by_group)):
+        if seconds:
+            terminalreporter.section(title)
+        for name in sorted(seconds, key=seconds.__getitem__, reverse=True)[:_SHOWN_ROWS]:
+            terminalreporter.write_line(f"{seconds[name]:8.1f} s  {name}")
