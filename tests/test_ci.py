@@ -124,7 +124,7 @@ def test_the_short_run_repeats_the_quick_tests_for_uncommitted_changes(tmp_path:
         (["--long"], "Usage"),
         (["main"], "Usage"),
         (["--short", "main", "more"], "Usage"),
-        (["--short", "mian"], "'mian' is neither"),
+        (["--short", "unknown"], "'unknown' is neither"),
         (["--short", ""], "'' is neither"),
     ],
 )
