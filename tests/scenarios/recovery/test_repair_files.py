@@ -146,6 +146,7 @@ async def test_a_lost_store_is_refilled_by_a_restore_of_a_channel_or_by_a_repair
     assert [await download(url) for url in (first, second, other)] == [b"first", b"second", b"other"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("site", ["bucket"], indirect=True)
 async def test_a_restored_cluster_adopts_its_bucket_and_repairs_it_after_the_erasures(site: Site) -> None:
     deleted, erased = await site.send(b"deleted by mistake"), await site.send(b"erased", "bob")
@@ -167,6 +168,7 @@ async def test_a_restored_cluster_adopts_its_bucket_and_repairs_it_after_the_era
     assert site.stored_ids() == ids_of(deleted)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("site", ["bucket"], indirect=True)
 async def test_an_erasure_is_undone_with_the_files_of_the_regular_backups(site: Site) -> None:
     url, undo = await site.send(b"erased by mistake"), site.folder / "undo"
