@@ -10,6 +10,7 @@ long        is slow, and `.ci/run --short` omits it. groups.py already omits the
 exhaustive  is slow, and `.ci/run` omits it, because it checks the tests or benchmarks themselves, or repeats a test
             for many releases. `scripts/test all` runs it
 
+tests/released/conftest.py adds the last two markers to the tests of releases other than 0.1, 0.9 and the newest.
 A fixture passes a marker on to its tests by requesting `starts_server` or `starts_cluster`.
 In the folders that quick.py lists, `scripts/test` loads only the files that have a smoke test.
 """

@@ -301,5 +301,7 @@ async def test_the_status_warns_while_the_search_plugin_is_installed(own_server:
         while await levels() != ["warning"]:
             await asyncio.sleep(0.05)
         headers = {"token": (await asyncio.to_thread(find_local_token, server.http_url)).token}
-        await api.call("POST", "/plugin/uninstall", {"plugin_no": "wk.plugin.search"}, headers=headers)
-        assert await levels() == []
+        answer = await api.call("POST", "/plugin/uninstall", {"plugin_no": "wk.plugin.search"}, headers=headers)
+        assert answer.status == 200, answer.text
+        while await levels():
+            await asyncio.sleep(0.05)
