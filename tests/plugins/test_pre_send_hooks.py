@@ -223,6 +223,20 @@ async def test_the_older_file_takes_over_without_a_gap_when_the_newer_is_deleted
     assert not changes, "a worker would store messages unchecked in between"
 
 
+async def test_a_required_plugin_stays_in_force_while_its_file_is_renamed(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    env.configure()
+    path = install_fake_plugin(env.folder)
+    await env.until_followed()
+    changes: list[list[str]] = []
+    env.chain.on_change.append(lambda: changes.append(env.names))
+    path.rename(path.with_stem("renamed"))
+    await env.until_setting_up(2)
+    assert (await env.ask(b"bad")).reason == 13
+    assert not changes, "messages would be stored unchecked in between"
+
+
 async def test_a_message_that_crashes_a_plugin_is_refused_and_the_plugin_restarts_without_a_pause(
     quick_starts: None, env: HookEnvironment, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -95,6 +95,8 @@ class ProgramOwner(Protocol):
 
     def on_deleted(self, name: str) -> None: ...
 
+    def on_renamed(self, old_file: str, new_file: str) -> None: ...
+
     def on_program_problem(self, program: str, problem: str) -> None: ...
 
 
@@ -147,8 +149,11 @@ class PluginPrograms:
     async def _poll(self) -> None:
         removals_count = self._removals_count
         found = await asyncio.to_thread(find_programs, self._directory)
+        names_by_version = {_file_version(stat): name for name, stat in found.items()}
         for name, program in list(self._programs.items()):
             stat = found.get(name)
+            if stat is None and (new_name := names_by_version.get(program.file_version)):
+                self._owner.on_renamed(name, new_name)
             if stat is None or _file_version(stat) != program.file_version:
                 await self._discard(program, is_deleted=stat is None)
         # After a removal `found` may list a file that no longer exists.

@@ -255,6 +255,11 @@ class Plugins:
         self.on_disconnected(name)
         self.on_plugin_deleted(name)
 
+    def on_renamed(self, old_file: str, new_file: str) -> None:
+        """Keep a plugin installed while it restarts from its renamed file."""
+        if (info := self._info_by_file.get(old_file)) is not None:
+            self.on_identified(msgspec.structs.replace(info, name=new_file))
+
     def _start_task(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         self._tasks.add(task := asyncio.get_running_loop().create_task(work))
         task.add_done_callback(self._on_task_done)
