@@ -228,6 +228,7 @@ def test_messages_that_a_restore_to_a_time_has_lost_are_reported_and_stay_out(
     chat.wukong = lambda *arguments: wukong(*arguments, "--api", other.http_url)
 
     def restore() -> tuple[int, int, int]:
+        caplog.clear()  # sending to a group without members gets a hint
         result = chat.wukong("restore", backup, "--channel", chat.name, "--json")
         value = json.loads(result.stdout)
         assert "hint from the server" not in caplog.text
