@@ -1,4 +1,4 @@
-"""What a release has recorded about a public site still protects that site's data after an upgrade."""
+"""The start guard after an upgrade: it still protects a public site that a release has recorded in node.json."""
 
 from contextlib import closing
 from pathlib import Path

@@ -222,7 +222,7 @@ class Plugins:
                 self._set_ready(found)
 
     async def _confirm_config(self, plugin: RunningPlugin) -> None:
-        """Make a required plugin ready once it has answered a repetition of its configuration.
+        """Send a required plugin its configuration again, and make it ready when that call ends, even with an error.
 
         Its ready line is no proof. The library prints it before the start request if the plugin's constructor is slow,
         and applies the configuration again after each lost connection."""
