@@ -7,6 +7,8 @@ import type { Events, State } from "./events.js";
 import { Installation } from "./installation.js";
 import { tryOptional } from "./platform/failures.js";
 import type { Host, Socket } from "./platform/host.js";
+import { isPageHidden } from "./platform/web-extras.js";
+import { UrlCheck } from "./url-check.js";
 import { APP_TIMEOUT_MS, Backoff, createRandomId, runSoon, Timer, withTimeLimit } from "./util.js";
 import { Watchdog } from "./watchdog.js";
 
@@ -90,7 +92,12 @@ export class Connection {
   #attemptStartMs = 0;
   /** Rises whenever a socket is closed, so that the steps and events of earlier attempts are ignored. */
   #attempt = 0;
-  #socketsCount = 0;
+  #nextUrlIndex = 0;
+  /** The URLs of the last login other than that of its socket, in the order in which to try them. */
+  #otherUrls: string[] = [];
+  /** The URL that has answered a check. The next attempt takes it, even if its login lists the URLs in another order. */
+  #checkedUrl: string | undefined;
+  #urlCheck: UrlCheck;
   #requestsCount = 0;
   /** By id, in the order of sending. */
   #requests = new Map<string, OpenRequest>();
@@ -104,11 +111,18 @@ export class Connection {
     countOpenBytes: () => this.#openRequests.reduce((sum, each) => sum + each.sizeBytes, 0),
     writePing: () => this.write({ id: "ping", method: "ping" }),
     onSilence: () => this.reconnect("no answer"),
+    wantsOtherNode: () => this.#wantsOtherNode,
+    onLatePong: () =>
+      this.#urlCheck.start(this.#otherUrls, (url) => {
+        this.#checkedUrl = url;
+        this.reconnect("no answer");
+      }),
   });
 
   constructor(handler: ConnectionHandler, host: Host) {
     this.#handler = handler;
     this.#host = host;
+    this.#urlCheck = new UrlCheck(host);
   }
 
   /** The server's time in unix seconds. The clock of a device may be wrong by hours. */
@@ -127,6 +141,12 @@ export class Connection {
 
   get #openRequests(): OpenRequest[] {
     return [...this.#requests.values()];
+  }
+
+  get #wantsOtherNode(): boolean {
+    // An answer may be waiting behind an unfinished frame.
+    const isPossible = this.#otherUrls.length > 0 && !this.#unfinishedFrame && !isPageHidden();
+    return isPossible && this.#openRequests.some(({ request }) => request.method === "send");
   }
 
   start(): void {
@@ -277,11 +297,10 @@ export class Connection {
   #open({ url, uid, token, deviceFlag = WEB }: Login): void {
     const attempt = this.#attempt;
     const isCurrent = () => attempt === this.#attempt;
-    const urls = [url].flat();
     if (typeof (token ?? "") !== "string") {
       throw new TypeError(`the token must be a string, not ${typeof token}`);
     }
-    this.#socket = this.#host.openSocket(urls[this.#socketsCount++ % urls.length] ?? "", {
+    this.#socket = this.#host.openSocket(this.#chooseUrl([url].flat()), {
       onOpen: () => {
         const params = { version: 5, uid, token, deviceFlag, deviceId: this.#deviceId, clientTimestamp: Date.now() };
         if (isCurrent()) {
@@ -294,6 +313,16 @@ export class Connection {
       onClose: (reason) => isCurrent() && this.reconnect(reason || "connection closed"),
     });
     this.#watchdog.expectLoginStep();
+  }
+
+  #chooseUrl(urls: string[]): string {
+    const checkedIndex = urls.indexOf(this.#checkedUrl ?? "");
+    const index = checkedIndex < 0 ? this.#nextUrlIndex % urls.length : checkedIndex;
+    const url = urls[index] ?? "";
+    this.#checkedUrl = undefined;
+    this.#nextUrlIndex = index + 1;
+    this.#otherUrls = [...urls.slice(index), ...urls.slice(0, index)].filter((each) => each !== url);
+    return url;
   }
 
   #onLoginFailed(attempt: number, thrown: unknown): void {
@@ -314,8 +343,8 @@ export class Connection {
 
   #close(): void {
     this.#attempt++;
-    for (const timer of [this.#retryTimer, this.#loginTimer, this.#watchdog]) {
-      timer.stop();
+    for (const task of [this.#retryTimer, this.#loginTimer, this.#watchdog, this.#urlCheck]) {
+      task.stop();
     }
     this.#unfinishedFrame = "";
     this.#handler.onClosed();
@@ -351,7 +380,8 @@ export class Connection {
 
   #onFrame(frame: Frame): void {
     const { id = "", method, params } = frame;
-    this.#watchdog.onFrame(id === "ping");
+    this.#watchdog.onFrame(id);
+    this.#urlCheck.stop();
     if (method === "part") {
       this.#onPart(params as { text: string; end?: boolean });
     } else if (method === "disconnect") {

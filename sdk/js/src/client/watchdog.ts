@@ -3,6 +3,9 @@
  *
  * A server that sends parts is never silent for long, in whichever direction a large frame is under way. For an older
  * one, the limit follows the size of the client's requests, and doubles after a timeout.
+ *
+ * A user who waits for a send should not wait for that limit. If the pong is late, the client checks its other URLs, and
+ * moves if one of them answers first. On a slow link the pong wins, because a new socket needs two round trips.
  */
 import { estimateTransferMs, Patience } from "./pace.js";
 import { Timer } from "./util.js";
@@ -13,6 +16,13 @@ const PONG_MS = 5_000;
 const SLOW_ANSWER_MS = 10_000;
 /** A node without power or network does not close the connection, so a request without an answer causes a ping. */
 const PROBE_MS = 3_000;
+/** The same for a send, if the client may move to another URL. */
+const EARLY_PROBE_MS = 2_000;
+const LATE_PONG_MS = 1_000;
+/** A link is fast once a login or a ping has been answered in this time. */
+const FAST_ANSWER_MS = 1_000;
+/** A ping could wait behind more bytes of requests for longer than a new socket needs. */
+const SMALL_REQUESTS_BYTES = 8 * 1024;
 /** Enough for the largest answer at 64 kbit/s. */
 const PATIENCE_LIMIT = 16;
 
@@ -21,16 +31,23 @@ export interface Watched {
   countOpenBytes(): number;
   writePing(): void;
   onSilence(): void;
+  /** Whether a user may be waiting for a send that another node could take. */
+  wantsOtherNode(): boolean;
+  onLatePong(): void;
 }
 
 export class Watchdog {
   hasParts = false;
   #watched: Watched;
   #openPingsCount = 0;
+  /** When the login, or the oldest ping without a pong, was written. */
+  #askedAtMs = 0;
+  #isFast = false;
   #patience = new Patience(PATIENCE_LIMIT);
   #pingTimer = new Timer();
   #probeTimer = new Timer();
   #silenceTimer = new Timer();
+  #lateTimer = new Timer();
 
   constructor(watched: Watched) {
     this.#watched = watched;
@@ -41,7 +58,12 @@ export class Watchdog {
     return this.#openPingsCount > 0;
   }
 
+  get #mayMoveEarly(): boolean {
+    return this.#isFast && this.#watched.wantsOtherNode() && this.#watched.countOpenBytes() <= SMALL_REQUESTS_BYTES;
+  }
+
   expectLoginStep(): void {
+    this.#askedAtMs = Date.now();
     this.#silenceTimer.stop();
     this.#silenceTimer.start(SLOW_ANSWER_MS, () => this.#watched.onSilence());
   }
@@ -61,24 +83,38 @@ export class Watchdog {
         this.#watched.onSilence();
       });
     }
-    this.#openPingsCount++;
+    if (this.#mayMoveEarly) {
+      this.#lateTimer.start(LATE_PONG_MS, () => this.#mayMoveEarly && this.#watched.onLatePong());
+    }
+    if (this.#openPingsCount++ === 0) {
+      this.#askedAtMs = Date.now();
+    }
     this.#watched.writePing();
     this.schedulePing();
   }
 
   onRequest(): void {
-    this.#probeTimer.start(PROBE_MS, () => this.#watched.countOpenBytes() > 0 && this.ping());
+    if (!this.#probeTimer.isRunning) {
+      const delayMs = this.#mayMoveEarly ? EARLY_PROBE_MS : PROBE_MS;
+      this.#probeTimer.start(delayMs, () => this.#watched.countOpenBytes() > 0 && this.ping());
+    }
   }
 
-  onFrame(isPong: boolean): void {
+  /** id: that of the request which the frame answers, if any. */
+  onFrame(id: string): void {
     this.#silenceTimer.stop();
-    this.#openPingsCount -= Number(isPong);
+    this.#lateTimer.stop();
+    this.#openPingsCount -= Number(id === "ping");
+    if (id === "ping" || id === "connect") {
+      this.#isFast ||= Date.now() - this.#askedAtMs < FAST_ANSWER_MS;
+    }
   }
 
   stop(): void {
     this.hasParts = false;
+    this.#isFast = false;
     this.#openPingsCount = 0;
-    for (const timer of [this.#pingTimer, this.#probeTimer, this.#silenceTimer]) {
+    for (const timer of [this.#pingTimer, this.#probeTimer, this.#silenceTimer, this.#lateTimer]) {
       timer.stop();
     }
   }

@@ -40,6 +40,10 @@ export function findTabChannel(): (new (name: string) => TabChannel) | undefined
   return tryOptional(() => location && (BroadcastChannel as new (name: string) => TabChannel));
 }
 
+export function isPageHidden(): boolean | undefined {
+  return tryOptional(() => document.visibilityState === "hidden");
+}
+
 export function createFile(bytes: Blob | Uint8Array<ArrayBuffer>, name: string, type: string): File | undefined {
   return tryOptional(() => new File([bytes], name, { type }));
 }
