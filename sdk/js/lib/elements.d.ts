@@ -3,7 +3,7 @@
 import { WukongChatElement } from "./elements/chat-element.js";
 import { WukongInboxElement } from "./elements/inbox-element.js";
 import type { ChatChangeEvent, ElementEvents, MessageMenuEvent } from "./elements/options.js";
-export type { Action, Texts } from "./elements/options.js";
+export type { Action, AnyAction, Texts } from "./elements/options.js";
 export { type ChatChangeEvent, type MessageMenuEvent, WukongChatElement, WukongInboxElement };
 declare global {
     interface HTMLElementTagNameMap {

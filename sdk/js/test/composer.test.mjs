@@ -120,6 +120,22 @@ test("a picked mention is sent as a range in the trimmed text, beside the uids",
   assert.deepEqual(listSent(writeMention("odd", " A\nB ")), ["odd 0"]);
 });
 
+test("code keeps the indentation of its first line, and other white space around a text goes", () => {
+  const sent = {
+    "  if (a) {\n    b();\n  }\n": "  if (a) {\n    b();\n  }",
+    " \n\n\tone\n\ttwo \n": "\tone\n\ttwo",
+    "\u00a0\u00a0one\ntwo": "\u00a0\u00a0one\ntwo",
+    "    return 1\n": "    return 1",
+    "\treturn 1": "\treturn 1",
+    "    \n  hello \n": "hello",
+    "\t    ": "",
+  };
+  for (const [text, content] of Object.entries(sent)) {
+    assert.equal(toContent(write(text), KNOWN).content, content);
+  }
+  assert.deepEqual(listSent(pick(pick(write("\n \n    # "), "wei"), "wang")), ["wei 6", "wang 10"]);
+});
+
 test("a pick moves with the text before it, and ends when its name changes", () => {
   const both = pick(pick(BLANK, "wang"), "wei");
   const changes = {

@@ -97,6 +97,18 @@ pageTest("Up edits the last own text with its fields, and a failure keeps it", a
   assert.deepEqual([readField(page), page.read(".problem p")], ["mine!", ["It is too late to change this message."]]);
 });
 
+pageTest("an edit keeps the indentation of code, and can change only that", async (page, _, team) => {
+  team.store("  a\n  b", "ann");
+  await page.open();
+  assert.equal(page.find(".words").textContent, "  a\n  b");
+  await page.type("");
+  await page.press("ArrowUp");
+  page.find("textarea").value = `  ${readField(page)}`;
+  await page.type("");
+  await page.press("Enter");
+  assert.equal(decode(page.listCalls("edit")[0]).content, "    a\n  b");
+});
+
 pageTest("Up edits no older message while the last one is unsent", async (page, _, team) => {
   team.store("older", "ann");
   await page.open();

@@ -1,4 +1,4 @@
-/** Shown names in a whole element: the search of chats and people, and the order of members. */
+/** Shown names in a whole element: the search of chats and people, mentions, and the order of members. */
 import assert from "node:assert/strict";
 import { failWith } from "./chat-world.mjs";
 import { document } from "./page-window.mjs";
@@ -53,6 +53,88 @@ pageTest("chats are found by any part of their names, also without the grant", a
   assert.deepEqual(await find(page, world, "elm street"), []);
   assert.deepEqual([page.read(".summary"), page.listCalls("search")], [["No chat or person has this name."], []]);
 });
+
+pageTest("the search lists the names that begin with the query before more recent chats", async (page, world) => {
+  const names = { a: "Bo Li", b: "Bob Brown", c: "Plank Bot", d: "Abbot" };
+  for (const id of Object.keys(names)) {
+    addPerson(world, id).store("hi");
+  }
+  world.answers.search = () => ({ messages: [], next: "" });
+  await page.open({ ...INBOX, features: "search", options: withNames(names) });
+  assert.deepEqual(await find(page, world, "bo"), Object.values(names));
+});
+
+/** Returns the names that the message field suggests for a text. */
+async function suggest(page, text) {
+  page.find("textarea").value = "";
+  await page.type(text);
+  return page.read('[role="option"] span.clipped');
+}
+
+pageTest("mentions rank the beginnings of names before recent senders", async (page, world, team) => {
+  const all = ["Ann", "Ann Lee", "Anna", "Mary-Ann", "Danny", "Joanna", "Bob Brown", "Plank Bot", "René", "Rene"];
+  all.push("Irène", "O'Brien", "王伟", "王伟明", "小王", "Allen");
+  const names = { ...Object.fromEntries(all.map((name, index) => [`u${index}`, name])), Bot7: "Helper" };
+  for (const uid of Object.keys(names)) {
+    team.store("hi", uid);
+  }
+  answerMembers(world, Object.keys(names));
+  await page.open({ options: withNames(names) });
+  const expected = {
+    "@Ann": ["Ann", "Ann Lee", "Anna", "Mary-Ann", "Joanna"],
+    "@bo": ["Bob Brown", "Plank Bot", "Helper"],
+    "@rene": ["Rene", "René", "Irène"],
+    "@Rene\u0301": ["René", "Rene", "Irène"],
+    "@o’b": ["O'Brien"],
+    "@obr": ["O'Brien"],
+    "请@王": ["王伟明", "王伟", "小王"],
+    "@王伟": ["王伟", "王伟明"],
+    "@all": ["all", "Allen"],
+    "@Ann l": ["Ann Lee"],
+    "@Ann ": [],
+    "@Ann?": [],
+    "@Ann look": [],
+    "@n Lee": [],
+  };
+  for (const [text, suggested] of Object.entries(expected)) {
+    assert.deepEqual(await suggest(page, text), suggested, text);
+  }
+  await suggest(page, "hi @bob b");
+  await page.press("Enter");
+  assert.equal(page.find("textarea").value, "hi @Bob Brown ");
+});
+
+pageTest("a mention searches further pages of members once it has a letter, up to a limit", async (page, world) => {
+  const uids = Array.from({ length: 5_200 }, (_, index) => `u${index}`);
+  answerMembers(world, uids);
+  await page.open({ options: withNames({ u1: "Lizoe", u4999: "Zoe", u5000: "Zoe Beyond" }) });
+  await suggest(page, "@");
+  assert.equal(page.listCalls("members").length, 1);
+  assert.deepEqual(await suggest(page, "@zo"), ["Zoe", "Lizoe"]);
+  await world.pass(20_000);
+  await suggest(page, "@zoe");
+  assert.equal(page.listCalls("members").length, 25);
+});
+
+pageTest(
+  "names that arrive late are ranked, and the user whom the keys have chosen stays",
+  async (page, world, team) => {
+    const late = { u1: "Ann 1", u2: "Ann 2", u3: "Ann 3", u4: "Ann 4", u5: "Ann 5" };
+    team.store("hi", "joanna");
+    team.store("hi", "danny");
+    answerMembers(world, Object.keys(late));
+    const slow = withNames(late).profiles;
+    const profiles = (ids) =>
+      new Promise((resolve) => setTimeout(() => resolve(slow(ids)), ids[0] in late ? 3_000 : 0));
+    await page.open({ options: { profiles } });
+    assert.deepEqual(await suggest(page, "@ann"), ["danny", "joanna"]);
+    await page.press("ArrowDown");
+    await world.pass(3_000);
+    assert.deepEqual(page.read('[role="option"]'), ["Ann 1", "Ann 2", "Ann 3", "Ann 4", "joanna"]);
+    await page.press("Enter");
+    assert.equal(page.find("textarea").value, "@joanna ");
+  },
+);
 
 pageTest(
   "the keys lead from the names to the messages, and a chosen chat ends the search",

@@ -42,6 +42,32 @@ test("a link is the whole address, without the sentence around it", () => {
   assert.equal(listLinks("http://a.example ".repeat(300)).length, 100);
 });
 
+test("www. begins a link in plain text and in Markdown, but not inside a word, a path or an e-mail address", () => {
+  const sentences = [
+    "‹www.a.example›, (‹Www.a.example/Go_(game)›) and ‹www.a.example:8080/?$top=5&$skip=1#b›. So...‹www.b.example›!",
+    "‹www.a.example›,‹www.b.example›'s ‹www.bücher.example/@ann› _‹www.my_site.example/a›",
+    "请看‹www.a.example›了解详情，‹www.a.example/北京›。‹www.a.example›和‹www.b.example›",
+    "awww.so.cute éwww.a.example a_www.a.example a-www.a.example a.www.a.example www. www.txt www..a.example",
+    "ann@www.a.example www.ann@a.example www.ann.lee+x@a.example /var/www.a.example ftp://www.a.example",
+    "`www.a.example` すごいwww.でも",
+  ];
+  for (const sentence of sentences) {
+    const text = sentence.replace(/[‹›]/g, "");
+    const expected = (sentence.match(/(?<=‹)[^›]*/g) ?? []).map((each) => `https://${each}`);
+    assert.deepEqual(listLinks(text), expected);
+    assert.deepEqual(
+      parse(text, undefined, "all")[0].parts.flatMap((part) => part.address ?? []),
+      expected,
+    );
+    assert.equal(toPlainText(parse(text)), text);
+  }
+  assert.deepEqual(listLinks("http://www.a.example/?b=1,www.b.example"), ["http://www.a.example/?b=1,www.b.example"]);
+  const html = toHtml(parse("_www.a.example_ [www.b.example](http://c.example) `a www.d.example`", undefined, "all"));
+  const links =
+    '<em><a href="https://www.a.example">www.a.example</a></em> <a href="http://c.example">www.b.example</a>';
+  assert.equal(html, `<p>${links} <code>a www.d.example</code></p>`);
+});
+
 test("only web and mail addresses are offered, with their host if the text hides it", () => {
   const unsafe = ["javascript:alert(1)", " java\nscript://a.example/%0aalert(1)", "data:text/html,", "file://a/b"];
   for (const address of [
@@ -59,6 +85,8 @@ test("only web and mail addresses are offered, with their host if the text hides
     host: undefined,
   });
   assert.equal(findHost("https://evil.example/a", "https://bank.example"), "evil.example");
+  assert.equal(findHost("https://www.a.example/b", "www.a.example/b"), undefined);
+  assert.equal(findHost("https://evil.example", "www.bank.example"), "evil.example");
   assert.equal(findHost("https://bank.example@evil.example"), "evil.example");
   assert.equal(findHost("https://bücher.example", "books"), "xn--bcher-kva.example");
   assert.equal(findHost("mailto:a@b.example", "a@b.example"), undefined);

@@ -39,4 +39,11 @@ export interface Action {
     /** The user whom the item concerns: the message's sender, the member, or the other user in a one-to-one chat. */
     readonly uid?: string | undefined;
 }
+/**
+ * An `Action`, or an item that only an optional feature adds. To compare `name` with "deleteChat", give the parameter of
+ * your `allowAction` this type.
+ */
+export interface AnyAction extends Omit<Action, "name"> {
+    readonly name: ActionName | "deleteChat" | (string & {});
+}
 export type ActionFilter = (action: Action) => boolean;

@@ -1,8 +1,8 @@
 /** The rules for which actions the menus and their shortcuts offer. They use no DOM. */
 import { LIVE_TYPES, PERSON } from "../client/channel.js";
 import type { Chat, Message } from "../wukong-client.js";
-import { type Context, callApp, mayChange } from "./context.js";
-import type { Action, ActionName } from "./options.js";
+import { type Context, callApp, hasFeature, mayChange } from "./context.js";
+import type { Action, ActionName, AnyAction } from "./options.js";
 
 const DEFAULT_REACTIONS: readonly string[] = ["👍", "❤️", "😂", "😮", "😢", "🎉"];
 const REACTIONS_LIMIT_COUNT = 48;
@@ -15,8 +15,9 @@ export interface Abilities {
 }
 
 /** Whether the app's `allowAction` keeps an action. A function that throws removes it. */
-export function isAllowed({ host: { allowAction } }: Context, action: Action): boolean {
-  return !allowAction || Boolean(callApp(() => allowAction(action)));
+export function isAllowed({ host: { allowAction } }: Context, action: AnyAction): boolean {
+  // Only an app that has enabled a feature gets the names that `Action` lacks.
+  return !allowAction || Boolean(callApp(() => allowAction(action as Action)));
 }
 
 export function isAllowedOn(context: Context, name: ActionName, chat: Chat, message: Message): boolean {
@@ -78,6 +79,7 @@ export function listChatActions(context: Context, chat: Chat) {
     ...findBlockActions(context, uid ?? ""),
     // A group hides the messages of blocked users, and with them the menus that could unblock them.
     blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0,
+    deleteChat: maySwitch && hasFeature(context, "delete"),
   };
   return select(context, possible, { chat, uid });
 }
@@ -105,7 +107,7 @@ function findBlockActions(context: Context, uid: string): Record<"block" | "unbl
 }
 
 /** Returns the names of the actions that are possible, and that the app allows. */
-function select<Name extends ActionName>(
+function select<Name extends AnyAction["name"]>(
   context: Context,
   possible: Record<Name, boolean>,
   subject: Omit<Action, "name">,

@@ -10,9 +10,11 @@ export interface Context extends BaseContext {
   focusChat(): void;
 }
 
+type Feature = "search" | "members" | "online" | "media" | "voice" | "delete";
+
 /** Whether the app has turned an optional part on. */
-export function hasFeature({ host }: Context, name: "search" | "members" | "online" | "media" | "voice"): boolean {
-  return host.features.split(/[\s,]+/).includes(name);
+export function hasFeature({ host: { features = "" } }: Context, name: Feature): boolean {
+  return features.split(/[\s,]+/).includes(name);
 }
 
 /** Whether to offer a change that can wait in the outbox. A page that starts offline does not know its grants yet. */

@@ -5,6 +5,7 @@ import { listChatActions, listUnblockable } from "./action-rules.js";
 import { createBlockItems } from "./blocking.js";
 import type { Context } from "./context.js";
 import { drawChatAvatar, drawIconButton } from "./controls.js";
+import { createDeleteItem } from "./deletion.js";
 import { h, type VNode } from "./dom.js";
 import type { MenuItem } from "./menu.js";
 import { drawWithPresence } from "./panels/member-list.js";
@@ -52,6 +53,7 @@ function listItems(context: Context, chat: Chat, anchor: HTMLElement): MenuItem[
     unpinChat: { label: words.get("unpinChat"), icon: "pin", run: () => chat.setPinned(false) },
     blockedUsers: { label: words.get("blockedUsers"), icon: "block", run: listBlocked },
     ...createBlockItems(context, chat.type === PERSON ? chat.id : "", anchor),
+    deleteChat: createDeleteItem(context, chat, anchor),
   } as const;
   return listChatActions(context, chat).map((name) => items[name]);
 }

@@ -23,6 +23,8 @@ interface OpenMenu {
   label: string;
   /** The label shows above the items. */
   isQuestion?: boolean;
+  /** Paragraphs below the question. */
+  details?: string[];
   /** In one row above the items. */
   choices?: MenuItem[];
   items: MenuItem[];
@@ -49,9 +51,9 @@ export class Menu {
   }
 
   /** Opens a menu with a question, its answers and "Cancel". */
-  ask(anchor: HTMLElement, question: string, answers: MenuItem[]): void {
+  ask(anchor: HTMLElement, question: string, answers: MenuItem[], details: string[] = []): void {
     const cancel: MenuItem = { label: this.#context.words.get("cancel"), icon: "close" };
-    this.open({ anchor, label: question, isQuestion: true, items: [...answers, cancel] });
+    this.open({ anchor, label: question, isQuestion: true, details, items: [...answers, cancel] });
   }
 
   close(): void {
@@ -66,16 +68,18 @@ export class Menu {
     if (!this.#open) {
       return [];
     }
-    const { label, isQuestion, choices = [], items } = this.#open;
+    const { label, isQuestion, details = [], choices = [], items } = this.#open;
     const ref = (element: HTMLElement) => {
       this.#element = element;
     };
+    const description = { "aria-label": label, "aria-description": details.join(" ") || undefined };
     return [
-      h("div.backdrop", { onclick: this.#leave, onmousedown: (event: Event) => event.preventDefault() }),
+      h("div.backdrop", { onclick: this.#onClick(), onmousedown: (event: Event) => event.preventDefault() }),
       h(
         "div.menu",
-        { ref, role: "menu", tabindex: -1, "aria-label": label, onkeydown: this.#onKey, onfocusout: this.#onFocusOut },
+        { ref, role: "menu", tabindex: -1, ...description, onkeydown: this.#onKey, onfocusout: this.#onFocusOut },
         isQuestion && h("p", { "aria-hidden": true }, label),
+        details.length > 0 && h("div.details", { "aria-hidden": true }, ...details.map((each) => h("p", {}, each))),
         choices.length > 0 && h("div.choices", { role: "group" }, ...choices.map(this.#drawItem)),
         ...items.map(this.#drawItem),
       ),
@@ -95,10 +99,7 @@ export class Menu {
   }
 
   #drawItem = ({ label, icon = "next", isDangerous, isChecked, run }: MenuItem): VNode => {
-    const onclick = () => {
-      this.#leave();
-      void this.#notices.attempt(() => run?.());
-    };
+    const onclick = this.#onClick(() => this.#notices.attempt(() => run?.()));
     return isChecked === undefined
       ? h(
           "button",
@@ -108,6 +109,16 @@ export class Menu {
         )
       : h("button", { role: "menuitemradio", "aria-checked": isChecked, onclick }, label);
   };
+
+  /** Returns a listener that closes the menu. The double click that has opened a question does not answer it. */
+  #onClick(run?: () => unknown): (event: MouseEvent) => void {
+    return ({ detail }) => {
+      if (!(this.#open?.isQuestion && detail > 1)) {
+        this.#leave();
+        run?.();
+      }
+    };
+  }
 
   #leave = (): void => {
     this.#open?.anchor.focus({ preventScroll: true });
@@ -127,7 +138,8 @@ export class Menu {
       buttons.at((buttons.indexOf(event.target as HTMLButtonElement) + step) % buttons.length)?.focus();
     } else if (event.key === "Escape" || event.key === "Tab") {
       this.#leave();
-    } else {
+    } else if (!(event.key === "Enter" && event.repeat)) {
+      // A held Enter would choose an item, and then confirm it.
       return;
     }
     event.preventDefault();

@@ -57,4 +57,12 @@ export interface Action {
   readonly uid?: string | undefined;
 }
 
+/**
+ * An `Action`, or an item that only an optional feature adds. To compare `name` with "deleteChat", give the parameter of
+ * your `allowAction` this type.
+ */
+export interface AnyAction extends Omit<Action, "name"> {
+  readonly name: ActionName | "deleteChat" | (string & {});
+}
+
 export type ActionFilter = (action: Action) => boolean;

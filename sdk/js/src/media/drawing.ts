@@ -153,7 +153,7 @@ function hasTransparency(context: Context): boolean {
 }
 
 /** Browsers that resist fingerprinting return stripes instead of a canvas's pixels, without an error. */
-function isCanvasTruthful(): boolean {
+export function isCanvasTruthful(): boolean {
   const context = createContext({ width: 4, height: 4 });
   context.fillStyle = `rgb(${TEST_COLOUR.slice(0, 3).join()})`;
   context.fillRect(0, 0, 4, 4);

@@ -17,7 +17,7 @@ const COVER_PIXEL_RATIO = 2;
 const SCREENSHOT_NAME = /screen[ _-]?(shot|cap)|bildschirmfoto|capture d.[ée]|captura de|截屏|截图|スクリーンショット/i;
 const HALVED_SIDE_PX = 4000;
 /** A decoded picture takes four bytes a pixel. A larger one could end the page, and again after each reload. */
-const DECODING_LIMIT_PIXELS = 110_000_000;
+export const DECODING_LIMIT_PIXELS = 110_000_000;
 
 export interface Area extends Size {
   x: number;

@@ -20,6 +20,12 @@ export declare const ENGLISH: {
     unmute: string;
     pinChat: string;
     unpinChat: string;
+    deleteChat: string;
+    confirmDeleteChat: string;
+    deleteRemovesMessages: string;
+    deleteKeepsMessages: string;
+    deleteDiscardsUnsent: string;
+    deleteWaits: string;
     pinned: string;
     pinnedNumber: string;
     confirmUnpin: string;
@@ -166,6 +172,7 @@ export declare const ENGLISH: {
     "error.blocked": string;
     "error.channel_banned": string;
     "error.channel_not_accessible": string;
+    "error.chat_changed": string;
     "error.content_epoch_conflict": string;
     "error.daily_limit": string;
     "error.disbanded": string;

@@ -3,7 +3,7 @@ import type { Chat, Message, WukongClient } from "../../wukong-client.js";
 import type { Words } from "../texts/words.js";
 import type { DraftFile } from "./draft-file.js";
 import type { Recording } from "./recording.js";
-import { BLANK, joinWritings, type Writing } from "./writing.js";
+import { BLANK, joinWritings, trimText, type Writing } from "./writing.js";
 
 /** Of one chat's unfinished edits. The oldest is dropped. */
 const EDITS_LIMIT_COUNT = 10;
@@ -45,7 +45,7 @@ export interface Edit {
 }
 
 export function isChanged({ original, writing }: Edit): boolean {
-  const describe = ({ text, picks }: Writing) => JSON.stringify([text.trim(), picks.map((pick) => pick.uid).sort()]);
+  const describe = ({ text, picks }: Writing) => JSON.stringify([trimText(text), picks.map((pick) => pick.uid).sort()]);
   return describe(writing) !== describe(original);
 }
 

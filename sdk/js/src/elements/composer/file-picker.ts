@@ -7,6 +7,7 @@ import { drawIcon } from "../icons.js";
 import { toLine } from "../text-model/characters.js";
 import { type Draft, getDraft } from "./draft.js";
 import { checkFile, createDraftFile, type DraftFile } from "./draft-file.js";
+import { drawThumbnail } from "./thumbnails.js";
 
 /** The text `tooManyFiles` names this number. */
 const FILES_LIMIT_COUNT = 10;
@@ -161,11 +162,10 @@ export class FilePicker {
   #drawFile = (draftFile: DraftFile): VNode => {
     const { file, needsConsent } = draftFile;
     const name = toLine(file.name);
-    // The draft shows no preview, for which the browser would have to decode the whole photo.
     return h(
       "li",
       { class: needsConsent && "bad" },
-      drawIcon(file.type.startsWith("image/") ? "picture" : "file"),
+      drawThumbnail(this.#draft, file) ?? drawIcon(file.type.startsWith("image/") ? "picture" : "file"),
       h("span.clipped", {}, name),
       drawIconButton("close", this.#context.words.get("removeFile", { name }), {
         onclick: () => this.#remove([draftFile]),

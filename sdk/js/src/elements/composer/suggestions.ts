@@ -1,47 +1,42 @@
-/** The users whom a writer can mention, and the list that suggests them after an "@". */
-import { PERSON } from "../../client/channel.js";
+/** The list that suggests users after an "@". */
 import type { Chat } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { type Child, h, type Props, type VNode } from "../dom.js";
-import { fold } from "../text-model/matching.js";
 import { EVERYBODY } from "../text-model/mentions.js";
 import { getDraft } from "./draft.js";
 import type { FieldState } from "./keys.js";
+import { Mentionable } from "./mentionable.js";
 import { replaceSpan, writeMention } from "./writing.js";
 
 const SHOWN_LIMIT_COUNT = 5;
-/** In a large group, the senders of this many messages complete the first page of the members. */
-const RECENT_MESSAGES_COUNT = 200;
-const MEMBERS_LIFETIME_MS = 10_000;
-const QUERY = /(?<![\w/])@([^\s@]{0,40})$/;
+/** It may have spaces inside, because many users can share a first name. */
+const QUERY = /(?<![\w/])@(?! )((?:[^\s@]| ){0,40})(?<! )$/;
 
 export class Suggestions {
   #context: Context;
   #chat: Chat;
-  #members: string[] = [];
-  #loadedAtMs = -Infinity;
+  #users: Mentionable;
   /** The letters between the "@" and the caret of this field. */
   #query: { text: string; field: HTMLTextAreaElement } | undefined;
   #shown: string[] = [];
-  #index = 0;
+  /** The user whom the arrow keys have highlighted. Names that arrive later must not change that. */
+  #chosenUid = "";
 
   constructor(context: Context, chat: Chat) {
     this.#context = context;
     this.#chat = chat;
+    this.#users = new Mentionable(context, chat);
   }
 
-  /** The uids that the user can mention, recent senders first, and then the others by their names. */
+  /** The uids that the user can mention. */
   get candidates(): string[] {
-    const { client, words } = this.#context;
-    const chat = this.#chat;
-    if (chat.type === PERSON) {
-      return [chat.id];
-    }
-    const senders = chat.messages.slice(-RECENT_MESSAGES_COUNT).map((each) => each.fromUid);
-    const members = words.sortUsers(this.#members);
-    const uids = [...new Set([...senders.reverse(), ...members])].filter((uid) => uid && uid !== client.uid);
-    return chat.isModerator || chat.rules.mentionAll === "members" ? [...uids, EVERYBODY] : uids;
+    return this.#users.uids;
+  }
+
+  /** The position of the highlighted user. */
+  get #index(): number {
+    return Math.max(this.#shown.indexOf(this.#chosenUid), 0);
   }
 
   /** The attributes that connect the field with the drawn list for screen readers. */
@@ -54,13 +49,13 @@ export class Suggestions {
   /** Follows the text and the caret of the field. */
   update(field: HTMLTextAreaElement): void {
     const text = QUERY.exec(field.value.slice(0, field.selectionStart))?.[1];
-    if (field.value.includes("@")) {
-      void this.#loadMembers();
-    }
     if (text !== this.#query?.text) {
       this.#query = text === undefined ? undefined : { text, field };
-      this.#index = 0;
+      this.#chosenUid = "";
       this.#context.redraw();
+    }
+    if (field.value.includes("@")) {
+      void this.#users.load(() => Boolean(this.#query?.text) && field.isConnected);
     }
   }
 
@@ -81,7 +76,7 @@ export class Suggestions {
 
   /** Highlights the next or the previous user. */
   move(step: number): void {
-    this.#index = (this.#index + step + this.#shown.length) % this.#shown.length;
+    this.#chosenUid = this.#shown.at((this.#index + step) % this.#shown.length) ?? "";
     this.#context.redraw();
   }
 
@@ -100,10 +95,11 @@ export class Suggestions {
 
   draw(): Child {
     const { words } = this.#context;
-    const query = fold(this.#query?.text ?? "");
-    const matches = (uid: string) => fold(words.nameMentioned(uid)).includes(query) || uid.startsWith(query);
-    this.#shown = this.#query ? this.candidates.filter(matches).slice(0, SHOWN_LIMIT_COUNT) : [];
-    this.#index = this.#index < this.#shown.length ? this.#index : 0;
+    const found = this.#query ? this.#users.find(this.#query.text) : [];
+    this.#shown = found.slice(0, SHOWN_LIMIT_COUNT);
+    if (found.indexOf(this.#chosenUid) >= SHOWN_LIMIT_COUNT) {
+      this.#shown[SHOWN_LIMIT_COUNT - 1] = this.#chosenUid;
+    }
     // The field keeps the focus during a click.
     const onmousedown = (event: Event) => event.preventDefault();
     const props = { id: "suggestions", role: "listbox", "aria-label": words.get("mention"), onmousedown };
@@ -130,21 +126,5 @@ export class Suggestions {
   #hasNamesake(uid: string): boolean {
     const { words } = this.#context;
     return this.#shown.some((other) => other !== uid && words.nameMentioned(other) === words.nameMentioned(uid));
-  }
-
-  async #loadMembers(): Promise<void> {
-    const { client, redraw } = this.#context;
-    const isOld = performance.now() - this.#loadedAtMs > MEMBERS_LIFETIME_MS;
-    if (isOld && this.#chat.type !== PERSON && client.state === "connected" && client.supports("members")) {
-      this.#loadedAtMs = performance.now();
-      // After a failure, the senders can still be mentioned.
-      const page = await this.#chat.members().catch(() => undefined);
-      this.#members = page?.uids ?? this.#members;
-      for (const uid of this.#members) {
-        // A pasted name opens no list, but must be known when the user sends it.
-        client.profile(uid);
-      }
-      redraw();
-    }
   }
 }

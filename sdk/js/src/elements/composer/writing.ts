@@ -54,13 +54,21 @@ export function joinWritings(first: Writing, second: Writing): Writing {
   return replaceSpan({ ...first, text }, { offset: text.length, length: 0 }, second);
 }
 
+/** Removes the white space around a text, but not the indentation of code: that of several lines, or a deep one. */
+export function trimText(text: string): string {
+  const trimmed = text.trim();
+  const lead = text.slice(0, text.indexOf(trimmed));
+  const indentation = lead.slice(lead.lastIndexOf("\n") + 1);
+  return trimmed.includes("\n") || /\t|.{4}/.test(indentation) ? indentation + trimmed : trimmed;
+}
+
 /** Returns the content to send. names: those of the users whom the writer can mention without picking them. */
 export function toContent({ text, picks }: Writing, names: Names): RawContent {
-  const content = text.trim();
+  const content = trimText(text);
   const named = matchTypedNames(content, names);
   // The writer may have picked Anna, and then have made "@Anna Lena" of it.
   const isExtended = (pick: Span) => named.some((each) => each.offset === pick.offset && each.length > pick.length);
-  const moved = movePicks(picks, text.trimStart().length - text.length);
+  const moved = movePicks(picks, content.length - text.trimEnd().length);
   const picked = moved.filter((pick) => coversName(content, pick) && !isExtended(pick));
   const typed = named.filter((each) => !picked.some((pick) => overlaps(pick, each)));
   return { type: TEXT, content, mention: toMentionField([...picked, ...typed]) };

@@ -8,7 +8,7 @@ import { isRefusal } from "../../client/errors.js";
 import type { Chat } from "../../wukong-client.js";
 import { listMemberActions } from "../action-rules.js";
 import type { Context } from "../context.js";
-import { fold, splitWords } from "../text-model/matching.js";
+import { rankName, splitQuery } from "../text-model/name-ranks.js";
 import { mayListMembers, offersMembers } from "./features.js";
 import { Poller } from "./poller.js";
 
@@ -98,9 +98,7 @@ export class NameSearch {
       this.#ranks = { query, byName: new Map() };
     }
     const { byName } = this.#ranks;
-    const queryWords = splitWords(query);
-    // A name may have no letter, as "???" has.
-    const wanted = queryWords.length > 0 ? queryWords : [fold(query)];
+    const wanted = splitQuery(query);
     return (name) => {
       const rank = byName.get(name) ?? rankName(name, wanted);
       byName.set(name, rank);
@@ -152,19 +150,4 @@ export class NameSearch {
       }
     }
   }
-}
-
-/** Returns 3 for the whole name, 2 if each wanted word begins one of its words, 1 if it contains them all, or else 0. */
-function rankName(name: string, wanted: readonly string[]): number {
-  // "obrien" finds "O'Brien".
-  const folded = fold(name);
-  const plain = folded.replace(/['’.-]/g, "");
-  if (!wanted.every((each) => folded.includes(each) || plain.includes(each))) {
-    return 0;
-  }
-  const words = splitWords(name);
-  if (words.join("") === wanted.join("")) {
-    return 3;
-  }
-  return wanted.every((each) => words.some((word) => word.startsWith(each))) ? 2 : 1;
 }

@@ -1,4 +1,5 @@
 /** Formulas in TeX, as bots write them. They stay as they are written, because Markdown would drop some of their signs. */
+import { ADDRESS_START } from "./links.js";
 import type { Span } from "./parts.js";
 
 const FORMULA_LIMIT_CHARS = 2000;
@@ -8,7 +9,7 @@ const LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60\0])${MANY}`;
 /** The opener, which has two characters, is alone on its line. */
 const LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60\0])${MANY}`;
 /** A link's target or a bare address, such as "](/items?$top=5". It only matches so that no formula begins in it. */
-const ADDRESS = String.raw`\]\([^\s)]*|https?://[\w#$%&+./:=?@~-]*`;
+const ADDRESS = String.raw`\]\([^\s)]*|${ADDRESS_START}[\w#$%&+./:=?@~-]*`;
 
 /** orEnd: "|$" lets the end of the text stand for a closer. */
 function createPattern(orEnd: "" | "|$"): RegExp {

@@ -2,7 +2,7 @@
 import type { Definitions } from "./definitions.js";
 import { createRun, pairRuns, type Token } from "./emphasis.js";
 import { decodeEscapes, ESCAPE, isPendingTarget, matchAt, readTarget } from "./link-syntax.js";
-import { readAddress } from "./links.js";
+import { ADDRESS_START, addScheme, readAddress } from "./links.js";
 import type { Part } from "./parts.js";
 import type { Placeholders } from "./placeholders.js";
 
@@ -14,7 +14,7 @@ const OPEN_BRACKETS_LIMIT_COUNT = 8;
 /** An unfinished text shows as a link for at most this length after a "[", which may also be just a bracket. */
 const PENDING_LABEL_LIMIT_CHARS = 200;
 
-const SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|[hH][tT][tT][pP][sS]?://`, "g");
+const SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|${ADDRESS_START}`, "g");
 const AUTOLINK = /<(?:([a-z][a-z\d+.-]{1,31}:[^\s<>]*)|([\w.!#$%&'*+/=?^`{|}~-]+@[a-z\d][a-z\d.-]*))>/iy;
 
 /** The state that all paragraphs of one text share. */
@@ -194,7 +194,7 @@ class InlineParser {
       return undefined;
     }
     this.#position = offset + address.length;
-    return { kind: "link", address, parts: [address] };
+    return { kind: "link", address: addScheme(address), parts: [address] };
   }
 }
 

@@ -10,21 +10,28 @@ const INNER_ADDRESSES_LIMIT_COUNT = 3;
 const HOST_LIMIT_CHARS = 260;
 const SAFE_PROTOCOLS = ["http:", "https:", "mailto:"];
 
+/** The source of a pattern for where an address may begin, in any case and without flags. `readAddress` decides. */
+export const ADDRESS_START = String.raw`(?:[hH][tT][tT][pP][sS]?://|(?<![a-zA-Z\d])[wW]{3}\.)`;
 const CANDIDATE = new RegExp(
-  `https?://[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}·・–\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
+  `${ADDRESS_START}[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}·・–\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
   "iuy",
 );
 /** Its group is the host with the user and the port. URL parsers ignore tabs and line breaks. */
 const AUTHORITY = /:[\s/\\]*([^/\\?#]*)/;
 const LAST_CHARACTER = /[\p{L}\p{N}\p{M}\udc00-\udfff_/#=&%+~)\]-]/u;
 /** A second address, unless it is a value in the first. */
-const NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\//i;
+const NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\/|(?<=[^!-~])www\./i;
 /** A change from Latin letters or digits to a script without spaces. */
 const CHANGE_OF_SCRIPT = new RegExp(`(?<=[a-z\\d])${UNSPACED_LETTER.source}`, "iu");
 const SIGN_OF_ADDRESS = /[/=&#_%]|[.?]\w/g;
-const ENDS_WITH_HOST_OR_EXTENSION = /^https?:\/\/[^/?#]*$|\.[a-z]{2,5}$/i;
+const ENDS_WITH_HOST_OR_EXTENSION = /^(?:https?:\/\/)?[^/?#]*$|\.[a-z]{2,5}$/i;
+const WWW = /^www\./i;
+/** "www.txt" is no host. */
+const WWW_HOST = /^www(?:\.[\p{L}\p{N}\p{M}_-]+){2,}(?::\d+)?/iu;
+/** The end of a text that "www." would continue: a word, a longer host, a path, an e-mail address or code. */
+const BEFORE_INNER_WWW = new RegExp(`(?:(?!${UNSPACED_LETTER.source})[\\p{L}\\p{N}\\p{M}][_.+-]?|[@/\\\\\`])$`, "u");
 
-/** Returns the address that begins at an offset with "http://" or "https://", without the sentence around it. */
+/** Returns the address that begins at an offset with "http://", "https://" or "www.", without the sentence around it. */
 export function readAddress(text: string, offset: number): string {
   CANDIDATE.lastIndex = offset;
   const candidate = CANDIDATE.exec(text)?.[0] ?? "";
@@ -34,8 +41,24 @@ export function readAddress(text: string, offset: number): string {
   if (single.split("://", INNER_ADDRESSES_LIMIT_COUNT + 3).length > INNER_ADDRESSES_LIMIT_COUNT + 2) {
     return "";
   }
-  const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(single), isInSentence));
-  return address.length <= ADDRESS_LIMIT_CHARS && isUrl(address) ? address : "";
+  const whole = WWW.test(single) ? cutWwwAddress(single, text.slice(Math.max(offset - 3, 0), offset)) : single;
+  const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(whole), isInSentence));
+  return address.length <= ADDRESS_LIMIT_CHARS && isUrl(addScheme(address)) ? address : "";
+}
+
+/** Returns where an address from a text leads. */
+export function addScheme(address: string): string {
+  return WWW.test(address) ? `https://${address}` : address;
+}
+
+/** Without a scheme, an address must stand alone, and ends with its host unless a path, a query or a fragment follows. */
+function cutWwwAddress(candidate: string, before: string): string {
+  const host = WWW_HOST.exec(candidate)?.[0] ?? "";
+  const rest = candidate.slice(host.length);
+  if (BEFORE_INNER_WWW.test(before) || /^[\w.+-]*@/.test(rest)) {
+    return "";
+  }
+  return /^[/?#]/.test(rest) ? candidate : host;
 }
 
 /** A long host is rejected before parsing, because its conversion to Punycode takes quadratic time. */
@@ -79,16 +102,16 @@ function trimPunctuation(address: string): string {
 /** Returns the first addresses in a plain text. */
 export function findAddresses(text: string): Span[] {
   const spans: Span[] = [];
-  const scheme = /https?:\/\//gi;
+  const start = new RegExp(ADDRESS_START, "g");
   for (let count = 0; count < LINKS_LIMIT_COUNT; count++) {
-    const offset = scheme.exec(text)?.index;
+    const offset = start.exec(text)?.index;
     if (offset === undefined) {
       break;
     }
     const { length } = readAddress(text, offset);
     if (length > 0) {
       spans.push({ offset, length });
-      scheme.lastIndex = offset + length;
+      start.lastIndex = offset + length;
     }
   }
   return spans;
@@ -102,6 +125,6 @@ export function checkLink(address: string, text: string): { href: string; host: 
     return undefined;
   }
   // In "https://bank.example@evil.example", the first name is only that of a user.
-  const isEvident = [text, `mailto:${text}`].includes(address) && !url.username && !url.password;
+  const isEvident = [addScheme(text), `mailto:${text}`].includes(address) && !url.username && !url.password;
   return { href: url.href, host: isEvident ? undefined : host };
 }

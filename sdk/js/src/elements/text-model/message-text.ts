@@ -3,7 +3,7 @@ import { isOfBot } from "../../client/content.js";
 import type { Message, RawContent } from "../../wukong-client.js";
 import type { MarkdownScope } from "../options.js";
 import { cutText } from "./characters.js";
-import { ADDRESS_LIMIT_CHARS, findAddresses } from "./links.js";
+import { ADDRESS_LIMIT_CHARS, addScheme, findAddresses } from "./links.js";
 import { parseMarkdown } from "./markdown.js";
 import { indexNames, listMentioned, type Mention, matchNames, readRanges } from "./mentions.js";
 import { findEnd, overlaps, type Part, replaceSpans, toSummary } from "./parts.js";
@@ -63,7 +63,9 @@ export function parsePlain(text: string, mentions: readonly Mention[]): Part[] {
   const outside = mentions.filter((mention) => !addresses.some((each) => overlaps(each, mention)));
   return replaceSpans(text, [...addresses, ...outside], (written, span): Part => {
     const parts = [written];
-    return "uid" in span ? { kind: "mention", uid: `${span.uid}`, parts } : { kind: "link", address: written, parts };
+    return "uid" in span
+      ? { kind: "mention", uid: `${span.uid}`, parts }
+      : { kind: "link", address: addScheme(written), parts };
   });
 }
 
