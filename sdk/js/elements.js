@@ -3047,8 +3047,8 @@ function drawMatches(parts) {
 }
 
 // src/elements/context.ts
-function hasFeature({ host }, name) {
-  return host.features.split(/[\s,]+/).includes(name);
+function hasFeature({ host: { features = "" } }, name) {
+  return features.split(/[\s,]+/).includes(name);
 }
 function mayChange({ client, notices }, call) {
   const isUnknown = client.state !== "connected" && !client.supports("history");
@@ -5417,9 +5417,10 @@ var Mentionable = class {
   find(typed) {
     const { words } = this.#context;
     const rankUser = createMentionRanker(typed);
-    const rank = (uid) => rankUser(words.nameMentioned(uid), uid);
+    const ranks = new Map(this.uids.map((uid) => [uid, rankUser(words.nameMentioned(uid), uid)]));
+    const rank = (uid) => ranks.get(uid) ?? 0;
     const members = words.sortUsers(this.#members.items.filter((uid) => rank(uid) > 0));
-    return this.#addOthers(members).map((uid) => ({ uid, rank: rank(uid) })).filter((each) => each.rank > 0).sort((a, b) => b.rank - a.rank).map((each) => each.uid);
+    return this.#addOthers(members).filter((uid) => rank(uid) > 0).sort((a, b) => rank(b) - rank(a));
   }
   /** Reads the first page of the members, and further ones while the writer searches. A failure leaves the senders. */
   async load(isSearching) {

@@ -58,7 +58,8 @@ pageTest(
 
 pageTest("with a back end, the confirmation says whether the messages stay", async (page, world, team) => {
   fillRead(team, 1);
-  const backend = async (name, body) => world.answer(name, body);
+  const session = { url: "ws://test", uid: "ann", calls: GRANTS };
+  const backend = async (name, body) => (name === "session" ? session : world.answer(name, body));
   for (const [hideDeleted, text] of [
     [false, /earlier messages are kept/],
     [true, /You lose its messages/],

@@ -37,7 +37,7 @@ DROP_FILES = """async (field) => {
     field.dispatchEvent(new DragEvent("drop", { dataTransfer: data, bubbles: true }));
 }"""
 READ_CORNERS = """(image) => {
-    const context = new OffscreenCanvas(8, 8).getContext("2d");
+    const context = new OffscreenCanvas(8, 8).getContext("2d", { willReadFrequently: true });
     context.drawImage(image, 0, 0, 8, 8);
     return [[7, 0], [0, 7]].map(([x, y]) => (context.getImageData(x, y, 1, 1).data[0] > 128 ? "red" : "blue"));
 }"""
@@ -60,7 +60,7 @@ async def test_a_photo_gets_an_upright_thumbnail_and_other_formats_keep_their_ic
     node: ServerProcess, browser: Browser
 ) -> None:
     async with open_site(node, browser) as site:
-        ann = await site.visit(site.ann, forgiven=["blob:.*|ERR_FILE_NOT_FOUND"])
+        ann = await site.visit(site.ann, forgiven=["ERR_FILE_NOT_FOUND .blob:"])
         await ann.get_by_role("textbox").evaluate(DROP_FILES)
         image = ann.locator(".files img")
         await expect(image).to_have_js_property("naturalWidth", 144)
@@ -80,7 +80,7 @@ async def test_a_deleted_chat_returns_with_only_its_next_message_and_others_keep
 ) -> None:
     async with open_site(node, browser) as site:
         await site.post(site.ben, "old")
-        ann, ben = await site.visit(site.ann, size=PHONE), await site.visit(site.ben)
+        ann, other_device = await site.visit(site.ann, size=PHONE), await site.visit(site.ann)
         await ann.page.evaluate("inbox.features = 'delete'")
         await expect(ann.locator(".words")).to_have_text(["old"])
         await button(ann, "Chat actions").press("Enter")
@@ -89,11 +89,11 @@ async def test_a_deleted_chat_returns_with_only_its_next_message_and_others_keep
         await site.check_accessibility()
         await ann.page.keyboard.press("Enter")
         await expect(ann.get_by_text("No chats yet")).to_be_visible()
-        # The outbox keeps the order, so the server has deleted the chat when this later change ends.
-        await ann.page.evaluate("client.chat(inbox.channel, 2).setMuted(false)")
+        await expect(other_device.get_by_text("No chats yet")).to_be_visible()
 
         await site.post(site.ben, "new")
         await chat(ann, "Team").click()
         await expect(ann.locator(".spinner")).to_have_count(0)
         await expect(ann.locator(".words")).to_have_text(["new"])
-        await expect(ben.locator(".words")).to_have_text(["old", "new"])
+        page = await site.admin.user_call(site.ben, "history", {"channel_id": site.team, "channel_type": 2})
+        assert len(page["messages"]) == 2

@@ -39,13 +39,12 @@ export class Mentionable {
   find(typed: string): string[] {
     const { words } = this.#context;
     const rankUser = createMentionRanker(typed);
-    const rank = (uid: string) => rankUser(words.nameMentioned(uid), uid);
+    const ranks = new Map(this.uids.map((uid) => [uid, rankUser(words.nameMentioned(uid), uid)]));
+    const rank = (uid: string) => ranks.get(uid) ?? 0;
     const members = words.sortUsers(this.#members.items.filter((uid) => rank(uid) > 0));
     return this.#addOthers(members)
-      .map((uid) => ({ uid, rank: rank(uid) }))
-      .filter((each) => each.rank > 0)
-      .sort((a, b) => b.rank - a.rank)
-      .map((each) => each.uid);
+      .filter((uid) => rank(uid) > 0)
+      .sort((a, b) => rank(b) - rank(a));
   }
 
   /** Reads the first page of the members, and further ones while the writer searches. A failure leaves the senders. */
