@@ -1,0 +1,46 @@
+"""Syncs each change after its transaction has committed, so that a rollback changes nothing in Wukong."""
+
+from collections.abc import Iterable
+from functools import partial
+
+from django.contrib.auth.models import User
+from django.db import transaction
+from django.db.models.signals import m2m_changed, post_delete, post_save, pre_delete
+from django.dispatch import receiver
+
+from .chat import sync_project, sync_user
+from .models import Deletion, Project
+
+
+def sync_projects_on_commit(project_ids: Iterable[int]) -> None:
+    for project_id in project_ids:
+        transaction.on_commit(partial(sync_project, project_id))
+
+
+@receiver(m2m_changed, sender=Project.members.through)
+def on_members_changed(instance: Project | User, action: str, pk_set: set[int] | None, **kwargs: object) -> None:
+    # After `user.projects.clear()`, the user's projects are unknown. Django sends "pre_" inside the transaction too.
+    if action.startswith("pre_"):
+        if isinstance(instance, Project):
+            sync_projects_on_commit([instance.pk])
+        else:
+            sync_projects_on_commit(instance.projects.values_list("pk", flat=True) if pk_set is None else pk_set)
+
+
+@receiver(post_delete, sender=Project)
+def on_project_deleted(instance: Project, **kwargs: object) -> None:
+    Deletion.objects.create(kind="project", object_id=instance.pk)
+    sync_projects_on_commit([instance.pk])
+
+
+@receiver([post_save, pre_delete], sender=User)
+def on_user_changed(instance: User, update_fields: frozenset[str] | None = None, **kwargs: object) -> None:
+    # Every login saves `last_login`, and must not wait for Wukong.
+    if update_fields is None or "is_active" in update_fields:
+        transaction.on_commit(partial(sync_user, instance.pk))
+        sync_projects_on_commit(instance.projects.values_list("pk", flat=True))
+
+
+@receiver(post_delete, sender=User)
+def on_user_deleted(instance: User, **kwargs: object) -> None:
+    Deletion.objects.create(kind="user", object_id=instance.pk)

@@ -1,0 +1,36 @@
+export function showNotices({ client, profiles, chatUrl, button }) {
+  if (!window.Notification || matchMedia('(pointer: coarse)').matches) return // phones need Web Push
+  button.hidden = Notification.permission !== 'default'
+  button.onclick = async () => (button.hidden = (await Notification.requestPermission()) !== 'default')
+
+  const notices = new Map()
+  const getName = async (id, type) => (await profiles([id], type))[id]?.name ?? id
+
+  client.on('message', async ({ channelId, channelType, fromUid, text }) => {
+    const chat = client.chat(channelId, channelType)
+    const isWatched = document.hasFocus() && document.querySelector('wukong-inbox')?.chat === chat
+    if (Notification.permission !== 'granted' || fromUid === client.uid || chat.isMuted || isWatched) return
+
+    const title = await getName(channelId, channelType)
+    const sender = channelType === 1 ? '' : `${await getName(fromUid, 1)}: `
+    if (!chat.unread) return // the user has read it in the meantime
+    const hash = `#${new URLSearchParams({ chat: channelId, type: channelType })}`
+    // A notice replaces the previous one with the same tag, including one from another tab.
+    const notice = new Notification(title, { body: sender + (text || 'New message'), tag: hash })
+    notice.onclick = () => {
+      window.focus()
+      location.assign(chatUrl + hash)
+    }
+    notices.set(chat, notice)
+  })
+
+  function closeNotices(isOutdated) {
+    for (const [chat, notice] of notices) {
+      if (!isOutdated(chat)) continue
+      notice.close()
+      notices.delete(chat)
+    }
+  }
+  client.subscribe(() => closeNotices((chat) => !chat.unread))
+  addEventListener('pagehide', () => closeNotices(() => true)) // a click on them would no longer work
+}

@@ -1,0 +1,197 @@
+"""Wukong follows the database."""
+
+import asyncio
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pytest
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.contrib.auth.models import User
+from django.core.management import CommandError, call_command
+from django.db import transaction
+from django.test import Client, override_settings
+from projects import chat
+from projects.chat import to_group, to_uid
+from projects.models import Project
+
+from wukong.client import AdminClient, ApiRefused, ChannelType, LoginRefused, connect, sign_token, text_payload
+
+
+@pytest.fixture
+def ann() -> User:
+    return User.objects.create_user("ann@example.com")
+
+
+@pytest.fixture
+def ben() -> User:
+    return User.objects.create_user("ben@example.com")
+
+
+@pytest.fixture
+def project(ann: User, ben: User) -> Project:
+    project = Project.objects.create(name="Launch")
+    project.members.add(ann, ben)
+    return project
+
+
+def read_members(wukong: AdminClient, project_id: int) -> set[int]:
+    return {int(uid.removeprefix("user-")) for uid in asyncio.run(wukong.subscribers(to_group(project_id)))}
+
+
+def can_log_in(user_id: int) -> bool:
+    async def log_in() -> bool:
+        uid = to_uid(user_id)
+        try:
+            async with connect(settings.WUKONG_WS, uid, token=sign_token(settings.WUKONG_TOKEN_SECRET, uid)):
+                return True
+        except LoginRefused:
+            return False
+
+    return asyncio.run(log_in())
+
+
+@contextmanager
+def outage() -> Iterator[None]:
+    """Point Django at a port that refuses connections."""
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        with override_settings(WUKONG_API=f"http://127.0.0.1:{closed.getsockname()[1]}"):
+            yield
+
+
+def test_members_are_synced_only_after_the_commit(wukong: AdminClient, project: Project, ann: User, ben: User) -> None:
+    with transaction.atomic():
+        project.members.remove(ben)
+        assert read_members(wukong, project.pk) == {ann.pk, ben.pk}
+    assert read_members(wukong, project.pk) == {ann.pk}
+
+
+def test_a_rollback_changes_nothing(wukong: AdminClient, project: Project, ann: User, ben: User) -> None:
+    with transaction.atomic():
+        project.members.remove(ann)
+        User.objects.filter(pk=ben.pk).delete()
+        Project.objects.all().delete()
+        transaction.set_rollback(True)
+    assert read_members(wukong, project.pk) == {ann.pk, ben.pk}
+    assert can_log_in(ben.pk)
+
+
+def test_changes_from_both_sides_are_synced(wukong: AdminClient, project: Project, ann: User, ben: User) -> None:
+    ann.projects.remove(project)
+    assert read_members(wukong, project.pk) == {ben.pk}
+    ann.projects.add(project)
+    assert read_members(wukong, project.pk) == {ann.pk, ben.pk}
+    ben.projects.clear()
+    assert read_members(wukong, project.pk) == {ann.pk}
+    project.members.set([ben])
+    assert read_members(wukong, project.pk) == {ben.pk}
+    project.members.clear()
+    assert read_members(wukong, project.pk) == set()
+
+
+def test_changes_in_the_admin_are_synced(wukong: AdminClient, client: Client, project: Project, ann: User) -> None:
+    client.force_login(User.objects.create_superuser("boss"))
+    client.post(f"/admin/projects/project/{project.pk}/change/", {"name": "Launch", "members": [ann.pk]})
+    assert read_members(wukong, project.pk) == {ann.pk}
+    client.post("/admin/projects/project/", {"action": "delete_selected", "_selected_action": project.pk, "post": "y"})
+    assert read_members(wukong, project.pk) == set()
+
+
+def test_a_slow_sync_does_not_bring_back_a_member_who_was_removed_meanwhile(
+    wukong: AdminClient, project: Project, ann: User, ben: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def set_members_late(*arguments: object) -> None:
+        monkeypatch.undo()
+        await sync_to_async(project.members.remove)(ben)
+        await chat.set_members(*arguments)
+
+    monkeypatch.setattr(chat, "set_members", set_members_late)
+    project.members.remove(ann)
+    assert read_members(wukong, project.pk) == set()
+
+
+def test_a_dismissed_user_has_no_access_until_they_return(
+    wukong: AdminClient, project: Project, ann: User, ben: User
+) -> None:
+    ben.is_active = False
+    ben.save()
+    assert not can_log_in(ben.pk)
+    assert read_members(wukong, project.pk) == {ann.pk}
+
+    ben.is_active = True
+    ben.save(update_fields=["is_active"])
+    assert can_log_in(ben.pk)
+    assert read_members(wukong, project.pk) == {ann.pk, ben.pk}
+
+
+def test_a_deleted_user_has_no_access(wukong: AdminClient, project: Project, ann: User, ben: User) -> None:
+    User.objects.filter(pk=ben.pk).delete()
+    assert not can_log_in(ben.pk)
+    assert read_members(wukong, project.pk) == {ann.pk}
+
+
+def test_a_sync_keeps_the_ban_of_a_moderator(wukong: AdminClient, ann: User) -> None:
+    asyncio.run(wukong.ban(to_uid(ann.pk), why="spam"))
+    ann.save()
+    assert not can_log_in(ann.pk)
+
+
+def test_the_chat_of_a_deleted_project_is_neither_listed_nor_readable(
+    wukong: AdminClient, project: Project, ann: User
+) -> None:
+    uid, group = to_uid(ann.pk), to_group(project.pk)
+    asyncio.run(wukong.send_message(group, ChannelType.GROUP, text_payload("the budget")))
+    assert group in str(asyncio.run(wukong.user_call(uid, "conversations")))
+
+    project.delete()
+    assert group not in str(asyncio.run(wukong.user_call(uid, "conversations")))
+    with pytest.raises(ApiRefused) as refusal:
+        asyncio.run(wukong.user_call(uid, "history", {"channel_id": group, "channel_type": ChannelType.GROUP}))
+    assert refusal.value.code == "channel_not_accessible"
+
+
+def test_the_command_repairs_what_an_outage_has_missed(
+    wukong: AdminClient, project: Project, ann: User, ben: User
+) -> None:
+    dismissed, deleted, returned = (User.objects.create_user(name, is_active=name != "c") for name in "abc")
+    project.members.add(dismissed, deleted, returned)
+    closed = Project.objects.create(name="Closed")
+    closed.members.add(ann)
+    with outage():
+        project.members.remove(ben)
+        dismissed.is_active, returned.is_active = False, True
+        dismissed.save()
+        returned.save()
+        User.objects.filter(pk=deleted.pk).delete()
+        Project.objects.filter(pk=closed.pk).delete()
+        opened = ben.projects.create(name="Opened")
+        with pytest.raises(CommandError, match="8 of 8"):
+            call_command("sync_chat")
+    assert read_members(wukong, project.pk) == {ann.pk, ben.pk, dismissed.pk, deleted.pk}
+
+    call_command("sync_chat")
+    assert read_members(wukong, project.pk) == {ann.pk, returned.pk}
+    assert read_members(wukong, closed.pk) == set()
+    assert read_members(wukong, opened.pk) == {ben.pk}
+    assert [can_log_in(user.pk) for user in (dismissed, deleted, returned)] == [False, False, True]
+
+
+def test_the_command_removes_more_than_a_page_of_members(
+    wukong: AdminClient, project: Project, ann: User, ben: User
+) -> None:
+    strangers = [to_uid(1_000_000 + number) for number in range(2_500)]
+    asyncio.run(wukong.add_subscribers(to_group(project.pk), ChannelType.GROUP, strangers))
+    call_command("sync_chat")
+    assert read_members(wukong, project.pk) == {ann.pk, ben.pk}
+
+
+def test_the_command_continues_after_a_failure_and_reports_it(
+    wukong: AdminClient, project: Project, ann: User, ben: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    User.objects.filter(pk=ben.pk).update(is_active=False)
+    monkeypatch.setattr(chat, "BANNED_BY", "x" * 40_000)  # Wukong refuses a ban with such a long name.
+    with pytest.raises(CommandError, match="1 of 3"):
+        call_command("sync_chat")
+    assert read_members(wukong, project.pk) == {ann.pk}

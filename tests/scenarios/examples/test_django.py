@@ -1,0 +1,130 @@
+"""examples/django: its own tests, its snippets in the manual, and its pages in a browser."""
+
+import os
+import re
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from dotenv import dotenv_values
+from playwright.async_api import Page, expect
+
+from tests.scenarios.demo_page import chat
+from tests.support.browser import PHONE, browsing, visiting
+from tests.support.pages import DOCS, ROOT, blocks_of
+from tests.support.ports import reserve_ports
+from tests.support.waiting import until
+from wukong.client import AdminClient, ChannelType, text_payload
+
+EXAMPLE = ROOT / "examples/django"
+RECORD_NOTICES = """
+  window.notices = []
+  window.Notification = class extends Notification {
+    constructor(...values) { super(...values); notices.push(this) }
+    close() { super.close(); this.isClosed = true }
+  }
+"""
+LIST_SAVED_KEYS = "import('/static/wukong/indexeddb.js').then((db) => db.createIndexedDbStorage().getAllKeys())"
+
+
+@pytest.mark.parametrize("name", ["back-button.js", "notices.js"])
+def test_the_page_about_the_elements_has_the_snippet_of_the_example(name: str) -> None:
+    blocks = [block.text for block in blocks_of((DOCS / "elements.md").read_text())]
+    assert (EXAMPLE / "projects/static" / name).read_text() in blocks
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_the_tests_of_the_example_pass(tmp_path: Path) -> None:
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "-p",
+        "no:cacheprovider",
+        f"--basetemp={tmp_path / 'run'}",
+        EXAMPLE,
+    ]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.fixture
+def port(starts_server: None, tmp_path: Path) -> Iterator[int]:
+    """Run the program that examples/django/start runs after its installation."""
+    port = reserve_ports(range(4))
+    command = [sys.executable, EXAMPLE / "demo.py", "--port", str(port)]
+    environment = {**os.environ, "DJANGO_DATA_DIR": str(tmp_path), "PYTHONUNBUFFERED": "1"}
+    with (tmp_path / "output").open("w") as output, subprocess.Popen(command, env=environment, stdout=output) as demo:
+        yield port
+        demo.terminate()
+    assert demo.returncode == 0
+
+
+async def expect_notices(page: Page, *expected: tuple[str, str]) -> None:
+    await page.wait_for_function("(count) => notices.length >= count", arg=len(expected))
+    assert await page.evaluate("notices.map((each) => [each.title, each.body])") == list(map(list, expected))
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+async def test_the_pages_have_a_badge_notices_a_back_button_and_a_logout(port: int, tmp_path: Path) -> None:
+    await until(lambda: "Quit the server" in (tmp_path / "output").read_text())
+    secrets = dotenv_values(tmp_path / "backend.env")
+    async with (
+        AdminClient(f"http://127.0.0.1:{port + 1}", secrets["WK_BACKENDTOKEN"]) as admin,
+        browsing(has_notifications=True) as browser,
+        visiting(browser, size=PHONE) as visit,
+    ):
+        page, site = visit.page, f"http://127.0.0.1:{port}"
+        inbox, badge, field = page.locator("wukong-inbox"), page.locator("#unread"), page.locator("textarea")
+
+        async def send_as_bob(group: str, text: str) -> None:
+            await admin.send_message(group, ChannelType.GROUP, text_payload(text), from_uid="user-2")
+
+        await page.context.grant_permissions(["notifications"])
+        await page.context.add_init_script(RECORD_NOTICES)
+        await send_as_bob("project-1", "earlier")
+        await page.goto(site)
+        await page.get_by_label("Username").fill("alice")
+        await page.get_by_label("Password").fill(str(secrets["DEMO_PASSWORD"]))
+        await page.get_by_role("button", name="Log in").click()
+
+        # A page without the inbox counts and announces messages, and a click on the notice opens the chat.
+        await expect(badge).to_have_text("1")
+        await send_as_bob("project-1", "<b>noon?</b>")
+        await expect(badge).to_have_text("2")
+        await expect_notices(page, ("Website relaunch", "Bob Brown: <b>noon?</b>"))
+        assert await visit.faults_of_accessibility() == []
+        await page.evaluate("notices[0].dispatchEvent(new Event('click'))")
+        await expect(page.get_by_role("log")).to_contain_text("<b>noon?</b>")
+        await expect(badge).to_be_hidden()
+
+        # Only the other chats have notices, which close when the user reads them.
+        await send_as_bob("project-1", "or later?")
+        await send_as_bob("project-2", "the build is ready")
+        await expect_notices(page, ("Mobile app", "Bob Brown: the build is ready"))
+        await inbox.locator(".back").click()
+        await chat(inbox, "Mobile app").click()
+        await page.wait_for_function("notices[0].isClosed")
+
+        # Back closes the chat, and the inbox's own arrow leaves no entry in the history.
+        await page.go_back()
+        await expect(field).to_have_count(0)
+        await page.go_forward()
+        await page.reload()
+        await expect(page.get_by_role("log")).to_contain_text("the build is ready")
+        await inbox.locator(".back").click()
+        await expect(page).to_have_url(f"{site}/chat/")
+        await page.go_back()
+        await expect(page).to_have_title("Projects")
+
+        assert any("user-1" in key for key in await page.evaluate(LIST_SAVED_KEYS))
+        await page.get_by_role("button", name="Log out").click()
+        await expect(page).to_have_url(re.compile("/login/"))
+        await page.wait_for_function("localStorage.getItem('chat-uid') === ''")
+        assert [key for key in await page.evaluate(LIST_SAVED_KEYS) if "user-1" in key] == []
+        assert visit.complaints == []
