@@ -17,14 +17,24 @@ def sync_projects_on_commit(project_ids: Iterable[int]) -> None:
         transaction.on_commit(partial(sync_project, project_id))
 
 
+@transaction.atomic
+def sync_projects_of_user_on_commit(user: User) -> None:
+    # Without this lock, another transaction could add the user to a project that the list then lacks.
+    User.objects.select_for_update().filter(pk=user.pk).first()
+    sync_projects_on_commit(user.projects.values_list("pk", flat=True))
+
+
 @receiver(m2m_changed, sender=Project.members.through)
 def on_members_changed(instance: Project | User, action: str, pk_set: set[int] | None, **kwargs: object) -> None:
     # After `user.projects.clear()`, the user's projects are unknown. Django sends "pre_" inside the transaction too.
-    if action.startswith("pre_"):
-        if isinstance(instance, Project):
-            sync_projects_on_commit([instance.pk])
-        else:
-            sync_projects_on_commit(instance.projects.values_list("pk", flat=True) if pk_set is None else pk_set)
+    if not action.startswith("pre_"):
+        return
+    if isinstance(instance, Project):
+        sync_projects_on_commit([instance.pk])
+    elif action == "pre_clear":
+        sync_projects_of_user_on_commit(instance)
+    else:
+        sync_projects_on_commit(pk_set)
 
 
 @receiver(post_delete, sender=Project)
@@ -38,7 +48,7 @@ def on_user_changed(instance: User, update_fields: frozenset[str] | None = None,
     # Every login saves `last_login`, and must not wait for Wukong.
     if update_fields is None or "is_active" in update_fields:
         transaction.on_commit(partial(sync_user, instance.pk))
-        sync_projects_on_commit(instance.projects.values_list("pk", flat=True))
+        sync_projects_of_user_on_commit(instance)
 
 
 @receiver(post_delete, sender=User)
