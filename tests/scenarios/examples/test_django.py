@@ -101,6 +101,7 @@ async def test_the_pages_have_a_badge_notices_a_back_button_and_a_logout(port: i
         assert await visit.faults_of_accessibility() == []
         await page.evaluate("notices[0].dispatchEvent(new Event('click'))")
         await expect(page.get_by_role("log")).to_contain_text("<b>noon?</b>")
+        await page.wait_for_function("document.querySelector('wukong-inbox').client.state === 'connected'")
         await expect(badge).to_be_hidden()
 
         # Only the other chats have notices, which close when the user reads them.
