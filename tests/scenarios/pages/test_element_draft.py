@@ -1,4 +1,4 @@
-"""Photos in the draft, when the code that prepares them is out of reach."""
+"""Drafts: their text across pages, and their photos when the code that prepares them is out of reach."""
 
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -17,6 +17,14 @@ from tests.support.server import ROOT, ServerProcess
 pytestmark = pytest.mark.timeout(240)
 LIMIT_BYTES = 600_000
 TURN_ON = "(inbox) => { inbox.features = 'media' }"
+TYPE_AND_RELOAD = """(field) => {
+    for (const letter of "words") {
+        field.value += letter;
+        field.dispatchEvent(new Event("input"));
+    }
+    location.reload();
+}"""
+"""The page leaves before IndexedDB has answered the write of the first letter."""
 
 
 @pytest.fixture(scope="module")
@@ -36,6 +44,25 @@ async def download_sent(inbox: Locator, count: int) -> list[bytes | int]:
     await expect(inbox.locator(".message.sent")).to_have_count(count)
     urls = await inbox.evaluate("(inbox) => inbox.chat.messages.map((each) => each.content.url)")
     return [await download(url) for url in urls]
+
+
+async def test_a_text_survives_a_reload_right_after_a_keystroke_but_no_logout_in_another_tab(site: Site) -> None:
+    ann = await site.visit(site.ann)
+    field = ann.get_by_role("textbox")
+    await field.fill("last ")
+    async with ann.page.expect_event("load"):
+        await field.evaluate(TYPE_AND_RELOAD)
+    await expect(field).to_have_value("last words")
+
+    other = await ann.page.context.new_page()
+    await other.goto(site.page_url(site.ann, opens_team=False))
+    await other.evaluate("client.logout()")
+    await expect(field).to_have_count(0)
+    await ann.page.reload()
+    # A text that loads late would still come before this one.
+    await field.press_sequentially("new")
+    await ann.page.evaluate("client.refresh()")
+    await expect(field).to_have_value("new")
 
 
 async def test_a_photo_above_the_limit_is_picked_offline_and_arrives_small(

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 import pytest_asyncio
-from playwright.async_api import Browser
+from playwright.async_api import Browser, expect
 
 from tests.scenarios.elements_site import Site, open_site, serving
 from tests.scenarios.pages.test_element_files import (
@@ -53,6 +53,17 @@ ARE_MESSAGES_STORED = """import(`${location.origin}/sdk/indexeddb.js`).then(asyn
     return ["photo.png", "ball.webm"].every((name) => values.join().includes(name));
 })"""
 WAKE_AFTER_A_WEEK = "void (Date.now = ((now) => () => now() + 8 * 86_400_000)(Date.now), client.reconnect())"
+PLAY_AS_THE_KEY_ARRIVES = """(video) => {
+    const unsubscribe = client.subscribe(() => {
+        if (inbox.chat.lastMessage.file.url !== video.src) {
+            unsubscribe();
+            Object.assign(video, { muted: true }).play().catch(() => {});
+            inbox.focus();
+        }
+    });
+    client.resume();
+}"""
+"""`focus` draws the element at once, so the player gets the new key before its event `play`."""
 
 
 @pytest.fixture(scope="module")
@@ -200,6 +211,19 @@ async def test_an_open_page_replaces_keys_that_a_new_secret_or_a_logout_has_ende
     await ann.evaluate("client.start()")
     await ann.expect(is_renewed)
     assert await download(await ann.evaluate(link)) == b"soup"
+
+
+async def test_a_video_plays_although_its_new_key_arrives_with_the_click(site: Site) -> None:
+    await site.post(site.ben, await upload(site, "ball.webm", "video/webm", VIDEO))
+    ann = await site.visit(site.ann, forgiven=["status of 403"])
+    video = ann.locator("video[src*=key]")
+    await video.wait_for()
+    # A sync must not bring the new key too early.
+    await ann.page.evaluate("client.pause()")
+    await expect(ann.locator(".connection")).to_be_visible()
+    await site.admin.call("POST", "/file/replace_secret", body={})
+    await video.evaluate(PLAY_AS_THE_KEY_ARRIVES)
+    await expect(video).not_to_have_js_property("currentTime", 0)
 
 
 async def test_fifty_pictures_cost_two_calls_at_most_and_a_chat_without_files_none(site: Site, ann: DrivenPage) -> None:

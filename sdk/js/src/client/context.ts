@@ -15,6 +15,7 @@ import type { ServerFiles } from "./files/server-files.js";
 import type { Options } from "./options.js";
 import type { Platform } from "./platform/platform.js";
 import type { Profiles } from "./profiles.js";
+import type { SavedDrafts } from "./storage/saved-drafts.js";
 
 export interface Context extends Platform {
   options: Options<never>;
@@ -30,4 +31,5 @@ export interface Context extends Platform {
   profiles: Profiles;
   files: ServerFiles;
   covers: LocalCovers;
+  drafts: SavedDrafts;
 }

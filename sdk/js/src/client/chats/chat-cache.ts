@@ -170,17 +170,17 @@ export class ChatCache {
     this.#canSave = false;
   }
 
-  /** Removes the copy, and writes none until the next full sync. */
+  /** Removes the copy and the user's drafts, and writes no copy until the next full sync. */
   async erase(): Promise<void> {
     this.#erasuresCount++;
     this.#canSave = this.#isDue = false;
     this.#text = undefined;
     this.#timer.stop();
     // Also without a limit, because an earlier version of the app may have had one.
-    const { storage, connection } = this.#context;
+    const { storage, connection, drafts } = this.#context;
     if (storage.isEnabled) {
       // Before the first login through a back end, any of the copies may be the user's.
-      await (connection.uid ? storage.remove(this.#key) : storage.removeAll(PREFIX));
+      await Promise.all([connection.uid ? storage.remove(this.#key) : storage.removeAll(PREFIX), drafts.erase()]);
     }
   }
 

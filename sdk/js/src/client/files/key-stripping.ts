@@ -48,9 +48,13 @@ export function stripKeys(text: string): string {
 /** Returns the payload in base64 for any JSON value that the user sends. */
 export function toPayload(content: unknown): string {
   checkContent("content", content);
+  return encodeText(toJsonWithoutKeys(content));
+}
+
+export function toJsonWithoutKeys(content: unknown): string {
   const json = JSON.stringify(content, stripBytes) ?? "";
   const stripped = stripKeys(json);
-  return encodeText(stripped === json ? json : moveMentions(stripped, JSON.parse(json)));
+  return stripped === json ? json : moveMentions(stripped, JSON.parse(json));
 }
 
 /** A replacer for JSON.stringify, which writes bytes as numbers. */

@@ -19,6 +19,8 @@ type Value = string | Blob | null;
 interface Writes {
   /** What the key must have in the end. */
   value: Value;
+  /** That of the write that has begun last. */
+  begunValue?: Value;
   /** Resolves to whether the storage has `value`. Undefined if only writes are left that have run out of time. */
   done: Promise<boolean> | undefined;
   /** Those that the storage has not answered. */
@@ -94,6 +96,15 @@ export class SafeStorage {
     await Promise.all((await this.keys(prefix)).map((key) => this.remove(key)));
   }
 
+  /** Begins the writes that wait for an earlier one, whose answer a page that is being left would never get. */
+  flush(): void {
+    for (const [key, writes] of this.#writes) {
+      if (writes.value !== writes.begunValue) {
+        void this.#beginWrite(key, writes, writes.value);
+      }
+    }
+  }
+
   async #read(key: string, read: () => unknown): Promise<unknown> {
     const writes = this.#writes.get(key);
     return writes ? writes.value : this.#try(async () => (await read()) ?? null);
@@ -130,6 +141,7 @@ export class SafeStorage {
 
   #beginWrite(key: string, writes: Writes, value: Value): Promise<void> {
     writes.openCount++;
+    writes.begunValue = value;
     const write = this.#write(key, value);
     void write.catch(ignore).then(() => this.#onWritten(key, writes, value));
     return write;

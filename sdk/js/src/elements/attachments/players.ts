@@ -170,7 +170,8 @@ export class Players {
   #setSource({ key }: Message, player: HTMLMediaElement, src: string | undefined): void {
     const run = this.#runs.get(key);
     if (run?.player !== player) {
-      if (src && src !== player.getAttribute("src")) {
+      // The event `play` comes a task after the start. A new URL in between would cancel both.
+      if (src && src !== player.getAttribute("src") && player.paused) {
         player.src = src;
       }
     } else if (src && run.hasFailed) {

@@ -1,33 +1,57 @@
-/** The draft: a chat's unsent text, files and recording. It outlives the element, and ends when the client stops. */
+/**
+ * The draft: a chat's unsent text, files and recording. It outlives the element, and ends when the client stops.
+ *
+ * The client's storage keeps the text of the new message for the next start.
+ */
+import type { DraftChat } from "../../client/storage/saved-drafts.js";
 import type { Chat, Message, WukongClient } from "../../wukong-client.js";
 import type { Words } from "../texts/words.js";
 import type { DraftFile } from "./draft-file.js";
 import type { Recording } from "./recording.js";
-import { BLANK, joinWritings, type Writing } from "./writing.js";
+import { BLANK, fromSaved, joinWritings, toSaved, type Writing } from "./writing.js";
 
 /** Of one chat's unfinished edits. The oldest is dropped. */
 const EDITS_LIMIT_COUNT = 10;
 
-const draftsByClient = new WeakMap<WukongClient, Map<Chat, Draft>>();
+const draftsByClient = new WeakMap<WukongClient, Map<DraftChat, Draft>>();
 
-/** The listener stays for the client's life, because the user may log out on a screen without any element. */
-function createDrafts(client: WukongClient): Map<Chat, Draft> {
-  const drafts = new Map<Chat, Draft>();
+/** The listeners stay for the client's life, because the user may log out on a screen without any element. */
+function createDrafts(client: WukongClient): Map<DraftChat, Draft> {
+  const drafts = new Map<DraftChat, Draft>();
   draftsByClient.set(client, drafts);
-  client.on("state", ({ state }) => {
-    if (state === "stopped") {
-      for (const draft of drafts.values()) {
-        draft.clear();
+  const reset = (chat: DraftChat) => {
+    drafts.get(chat)?.clear();
+    connect(client, chat, drafts.get(chat));
+  };
+  client.on("state", ({ state }) => state === "stopped" && [...drafts.keys()].forEach(reset));
+  client.drafts.listener = {
+    onAvailable: () => {
+      for (const [chat, draft] of drafts) {
+        connect(client, chat, draft);
       }
-    }
-  });
+    },
+    onDropped: reset,
+  };
   return drafts;
+}
+
+function connect({ drafts }: WukongClient, chat: DraftChat, draft: Draft | undefined): void {
+  if (drafts.isAvailable) {
+    void draft?.connect({
+      load: async () => fromSaved(await drafts.load(chat)),
+      save: (writing) => drafts.save(chat, toSaved(writing)),
+    });
+  }
 }
 
 export function getDraft(client: WukongClient, chat: Chat): Draft {
   const drafts = draftsByClient.get(client) ?? createDrafts(client);
-  const draft = drafts.get(chat) ?? new Draft();
-  drafts.set(chat, draft);
+  let draft = drafts.get(chat);
+  if (!draft) {
+    draft = new Draft();
+    drafts.set(chat, draft);
+    connect(client, chat, draft);
+  }
   return draft;
 }
 
@@ -56,6 +80,12 @@ export interface NewMessage {
   readonly replyTo: Message | undefined;
 }
 
+/** Keeps the text of the new message across reloads. */
+interface WritingStore {
+  load(): Promise<Writing>;
+  save(writing: Writing): void;
+}
+
 /** The field shows the new message or one edit. The others wait, and return when that one ends. */
 export class Draft {
   files: DraftFile[] = [];
@@ -68,6 +98,9 @@ export class Draft {
   problem: ((words: Words) => string) | undefined;
   #listeners = new Set<() => void>();
   #newWriting = BLANK;
+  #store: WritingStore | undefined;
+  /** Nothing is saved until then, because it would replace a text that the user has not seen. */
+  #isLoaded = false;
   #editing: Edit | undefined;
   /** Corrections that a reply or another edit has interrupted, the latest last. */
   #waitingEdits: Edit[] = [];
@@ -85,7 +118,7 @@ export class Draft {
     if (this.#editing) {
       this.#editing.writing = writing;
     } else {
-      this.#newWriting = writing;
+      this.#setNewWriting(writing);
     }
   }
 
@@ -109,6 +142,25 @@ export class Draft {
       listener();
     }
   };
+
+  /** Loads the saved text, and then saves each change until `clear`. What the user has typed meanwhile follows it. */
+  async connect(store: WritingStore): Promise<void> {
+    if (this.#store) {
+      return;
+    }
+    this.#store = store;
+    const saved = await store.load();
+    if (store !== this.#store) {
+      return;
+    }
+    const typed = this.#newWriting;
+    this.#isLoaded = true;
+    this.#newWriting = saved;
+    if (typed.text) {
+      this.#setNewWriting(joinWritings(saved, typed));
+    }
+    this.notify();
+  }
 
   discardRecording(): void {
     this.recording?.stop();
@@ -149,7 +201,7 @@ export class Draft {
   /** Removes the new message, and returns it. */
   takeMessage(): NewMessage {
     const taken = { writing: this.#newWriting, files: this.files, isFullSize: this.isFullSize, replyTo: this.replyTo };
-    this.#newWriting = BLANK;
+    this.#setNewWriting(BLANK);
     // The user may not yet have seen that one of these files is missing.
     this.problem = this.files.length > 0 ? this.problem : undefined;
     this.files = [];
@@ -164,7 +216,7 @@ export class Draft {
     if (!this.#newWriting.text) {
       this.replyTo ??= replyTo;
     }
-    this.#newWriting = joinWritings(this.#newWriting, writing);
+    this.#setNewWriting(joinWritings(this.#newWriting, writing));
   }
 
   /** Takes back files that the outbox has rejected for their GPS location, so that the field asks for consent. */
@@ -187,7 +239,10 @@ export class Draft {
     }
   }
 
+  /** Empties the draft, but leaves its saved text alone. */
   clear(): void {
+    this.#store = undefined;
+    this.#isLoaded = false;
     this.#editing = undefined;
     this.#waitingEdits = [];
     this.queued = [];
@@ -204,6 +259,14 @@ export class Draft {
     if (this.#editing && !findCurrent(chat, this.#editing.message)) {
       this.takeEdit();
     }
+  }
+
+  #setNewWriting(writing: Writing): void {
+    // A file without a text must not remove what another tab has saved.
+    if (this.#isLoaded && (writing.text || this.#newWriting.text)) {
+      this.#store?.save(writing);
+    }
+    this.#newWriting = writing;
   }
 
   #interruptEdit(): void {

@@ -1,8 +1,9 @@
 /** A text in the message field with the mentions that its writer has picked, which move as the text changes. */
 import { TEXT } from "../../client/content.js";
+import type { DraftContent } from "../../client/storage/saved-drafts.js";
 import type { RawContent } from "../../wukong-client.js";
 import { countCommonStart } from "../text-model/characters.js";
-import { coversName, type Mention, matchTypedNames, type Names, toMentionField } from "../text-model/mentions.js";
+import { coversName, type Mention, matchTypedNames, type Names, readRanges, toMentionField } from "../text-model/mentions.js";
 import { findEnd, overlaps, type Span } from "../text-model/parts.js";
 
 export interface Writing {
@@ -52,6 +53,14 @@ export function writeMention(uid: string, name: string): Writing {
 export function joinWritings(first: Writing, second: Writing): Writing {
   const text = first.text && second.text ? `${first.text}\n` : first.text;
   return replaceSpan({ ...first, text }, { offset: text.length, length: 0 }, second);
+}
+
+export function toSaved({ text, picks }: Writing): DraftContent {
+  return { content: text, mention: toMentionField(picks) };
+}
+
+export function fromSaved(saved: DraftContent | undefined): Writing {
+  return saved ? { text: saved.content, picks: readRanges(saved.content, saved) } : BLANK;
 }
 
 /** Returns the content to send. names: those of the users whom the writer can mention without picking them. */
