@@ -1520,6 +1520,12 @@ function joinWritings(first, second) {
 ` : first.text;
   return replaceSpan({ ...first, text }, { offset: text.length, length: 0 }, second);
 }
+function toSaved({ text, picks }) {
+  return { content: text, mention: toMentionField(picks) };
+}
+function fromSaved(saved) {
+  return saved ? { text: saved.content, picks: readRanges(saved.content, saved) } : BLANK;
+}
 function toContent({ text, picks }, names) {
   const content = text.trim();
   const named = matchTypedNames(content, names);
@@ -1536,19 +1542,37 @@ var draftsByClient = /* @__PURE__ */ new WeakMap();
 function createDrafts(client) {
   const drafts = /* @__PURE__ */ new Map();
   draftsByClient.set(client, drafts);
-  client.on("state", ({ state }) => {
-    if (state === "stopped") {
-      for (const draft of drafts.values()) {
-        draft.clear();
+  const reset = (chat) => {
+    drafts.get(chat)?.clear();
+    connect(client, chat, drafts.get(chat));
+  };
+  client.on("state", ({ state }) => state === "stopped" && [...drafts.keys()].forEach(reset));
+  client.drafts.listener = {
+    onAvailable: () => {
+      for (const [chat, draft] of drafts) {
+        connect(client, chat, draft);
       }
-    }
-  });
+    },
+    onDropped: reset
+  };
   return drafts;
+}
+function connect({ drafts }, chat, draft) {
+  if (drafts.isAvailable) {
+    void draft?.connect({
+      load: async () => fromSaved(await drafts.load(chat)),
+      save: (writing) => drafts.save(chat, toSaved(writing))
+    });
+  }
 }
 function getDraft(client, chat) {
   const drafts = draftsByClient.get(client) ?? createDrafts(client);
-  const draft = drafts.get(chat) ?? new Draft();
-  drafts.set(chat, draft);
+  let draft = drafts.get(chat);
+  if (!draft) {
+    draft = new Draft();
+    drafts.set(chat, draft);
+    connect(client, chat, draft);
+  }
   return draft;
 }
 function isHeldUp(client, chat) {
@@ -1570,6 +1594,9 @@ var Draft = class {
   problem;
   #listeners = /* @__PURE__ */ new Set();
   #newWriting = BLANK;
+  #store;
+  /** Nothing is saved until then, because it would replace a text that the user has not seen. */
+  #isLoaded = false;
   #editing;
   /** Corrections that a reply or another edit has interrupted, the latest last. */
   #waitingEdits = [];
@@ -1584,7 +1611,7 @@ var Draft = class {
     if (this.#editing) {
       this.#editing.writing = writing;
     } else {
-      this.#newWriting = writing;
+      this.#setNewWriting(writing);
     }
   }
   get isEmpty() {
@@ -1604,6 +1631,24 @@ var Draft = class {
       listener();
     }
   };
+  /** Loads the saved text, and then saves each change until `clear`. What the user has typed meanwhile follows it. */
+  async connect(store) {
+    if (this.#store) {
+      return;
+    }
+    this.#store = store;
+    const saved = await store.load();
+    if (store !== this.#store) {
+      return;
+    }
+    const typed = this.#newWriting;
+    this.#isLoaded = true;
+    this.#newWriting = saved;
+    if (typed.text) {
+      this.#setNewWriting(joinWritings(saved, typed));
+    }
+    this.notify();
+  }
   discardRecording() {
     this.recording?.stop();
     this.recording = void 0;
@@ -1638,7 +1683,7 @@ var Draft = class {
   /** Removes the new message, and returns it. */
   takeMessage() {
     const taken = { writing: this.#newWriting, files: this.files, isFullSize: this.isFullSize, replyTo: this.replyTo };
-    this.#newWriting = BLANK;
+    this.#setNewWriting(BLANK);
     this.problem = this.files.length > 0 ? this.problem : void 0;
     this.files = [];
     this.isFullSize = false;
@@ -1651,7 +1696,7 @@ var Draft = class {
     if (!this.#newWriting.text) {
       this.replyTo ??= replyTo;
     }
-    this.#newWriting = joinWritings(this.#newWriting, writing);
+    this.#setNewWriting(joinWritings(this.#newWriting, writing));
   }
   /** Takes back files that the outbox has rejected for their GPS location, so that the field asks for consent. */
   restoreForConsent({ files, isFullSize }) {
@@ -1670,7 +1715,10 @@ var Draft = class {
       this.#editing = edit;
     }
   }
+  /** Empties the draft, but leaves its saved text alone. */
   clear() {
+    this.#store = void 0;
+    this.#isLoaded = false;
     this.#editing = void 0;
     this.#waitingEdits = [];
     this.queued = [];
@@ -1685,6 +1733,12 @@ var Draft = class {
     if (this.#editing && !findCurrent(chat, this.#editing.message)) {
       this.takeEdit();
     }
+  }
+  #setNewWriting(writing) {
+    if (this.#isLoaded && (writing.text || this.#newWriting.text)) {
+      this.#store?.save(writing);
+    }
+    this.#newWriting = writing;
   }
   #interruptEdit() {
     if (this.#editing && isChanged(this.#editing)) {
@@ -6176,7 +6230,7 @@ var Players = class {
   #setSource({ key }, player, src) {
     const run = this.#runs.get(key);
     if (run?.player !== player) {
-      if (src && src !== player.getAttribute("src")) {
+      if (src && src !== player.getAttribute("src") && player.paused) {
         player.src = src;
       }
     } else if (src && run.hasFailed) {

@@ -1,9 +1,9 @@
 /** Drafts in the option `storage`: what a new page shows, and when they are removed. */
 import assert from "node:assert/strict";
-import { document } from "./page-window.mjs";
 import { errorCode, GROUP, WukongClient } from "../src/wukong-client.js";
 import { failWith } from "./chat-world.mjs";
 import { setGlobal } from "./exact-clock.mjs";
+import { document } from "./page-window.mjs";
 import { addPerson, pageTest } from "./page-world.mjs";
 
 const KICKED = 12;
@@ -54,10 +54,11 @@ async function reload(page, world, ...settings) {
 }
 
 /** Defines a test whose page has the saved draft "secret" in the group "team". */
-function draftTest(title, body, options) {
+function draftTest(title, body) {
   pageTest(title, async (page, world, team, context) => {
     team.store("hi");
-    await openTab(page, world, options);
+    world.group("other").isListed = false;
+    await openTab(page, world);
     await page.type("secret");
     assert.deepEqual(listSaved(world), ["secret"]);
     await body(page, world, team, context);
@@ -154,15 +155,22 @@ draftTest("a message that waits in the outbox is no draft, and one that fails is
 });
 
 draftTest("between tabs the last write wins, and a tab that only shows a draft writes nothing", async (page, world) => {
+  // happy-dom cannot draw an element while another one has the focus.
+  const switchTo = (element) => {
+    document.body.replaceChildren(element);
+    page.element = element;
+    return page.settle();
+  };
   const first = page.element;
+  first.remove();
   await openTab(page, world);
   const second = page.element;
   await page.type(" of two");
-  page.element = first;
+  await switchTo(first);
   await page.type(" of one");
   assert.deepEqual(listSaved(world), ["secret of one"]);
   await page.click("Send");
-  page.element = second;
+  await switchTo(second);
   assert.equal(readField(page), "secret of two");
   await reload(page, world);
   assert.equal(readField(page), "");
@@ -235,6 +243,7 @@ pageTest("damaged values are ignored", async (page, world) => {
   const texts = ["{", "null", '{"content":7,"savedAtMs":1}', JSON.stringify({ content: "@x", savedAtMs: 1, mention })];
   world.values.set('wukong-draft:["ann",', texts.at(-1));
   for (const [index, text] of texts.entries()) {
+    world.group(`${index}`);
     world.values.set(toKey(`${index}`), text);
   }
   await openTab(page, world);
@@ -283,14 +292,15 @@ for (const [cause, end] of Object.entries(CHAT_ENDINGS)) {
   });
 }
 
-draftTest("a chat keeps its draft if its deletion fails", async (page, world) => {
+draftTest("a chat keeps its draft if its deletion fails", async (page, world, team) => {
+  team.answers.set_chat = () => ({});
   world.answers.set_chat = failWith(400);
   await Promise.all([assert.rejects(page.chat.delete()), world.pass()]);
   assert.deepEqual([readField(page), listSaved(world)], ["secret", ["secret"]]);
 });
 
 draftTest("a page without elements removes the draft of a chat that has left the list", async (page, world, team) => {
-  await page.set({ channel: "never listed" });
+  await page.set({ channel: "other" });
   await page.type("first words");
   await leave(world);
   team.isListed = false;

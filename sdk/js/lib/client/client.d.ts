@@ -66,7 +66,7 @@ export declare class WukongClient extends Target {
     start(): void;
     /** Disconnects. Actions that wait are rejected, but stay in the option `storage` for the next start. */
     stop(reason?: string): void;
-    /** Stops in all tabs, and forgets the user's chats and outbox. A back end with the call `logout` also ends the token. */
+    /** Stops in all tabs, and forgets the user's chats, drafts and outbox. A back end with the call `logout` also ends the token. */
     logout(): Promise<void>;
     /** Closes the connection and connects again. Does nothing while stopped, or two devices could log each other out for ever. */
     reconnect(): void;

@@ -3,7 +3,14 @@ import { TEXT } from "../../client/content.js";
 import type { DraftContent } from "../../client/storage/saved-drafts.js";
 import type { RawContent } from "../../wukong-client.js";
 import { countCommonStart } from "../text-model/characters.js";
-import { coversName, type Mention, matchTypedNames, type Names, readRanges, toMentionField } from "../text-model/mentions.js";
+import {
+  coversName,
+  type Mention,
+  matchTypedNames,
+  type Names,
+  readRanges,
+  toMentionField,
+} from "../text-model/mentions.js";
 import { findEnd, overlaps, type Span } from "../text-model/parts.js";
 
 export interface Writing {
