@@ -1547,18 +1547,16 @@ function createDrafts(client) {
     connect(client, chat, drafts.get(chat));
   };
   client.on("state", ({ state }) => state === "stopped" && [...drafts.keys()].forEach(reset));
-  client.drafts.listener = {
-    onAvailable: () => {
-      for (const [chat, draft] of drafts) {
-        connect(client, chat, draft);
-      }
-    },
-    onDropped: reset
+  const connectAll = () => {
+    for (const [chat, draft] of drafts) {
+      connect(client, chat, draft);
+    }
   };
+  client.drafts?.listen({ onAvailable: connectAll, onDropped: reset });
   return drafts;
 }
 function connect({ drafts }, chat, draft) {
-  if (drafts.isAvailable) {
+  if (drafts?.isAvailable) {
     void draft?.connect({
       load: async () => fromSaved(await drafts.load(chat)),
       save: (writing) => drafts.save(chat, toSaved(writing))

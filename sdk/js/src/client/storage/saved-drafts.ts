@@ -49,7 +49,7 @@ interface DraftsListener {
 }
 
 export class SavedDrafts {
-  listener: DraftsListener | undefined;
+  #listener: DraftsListener | undefined;
   #storage: SafeStorage;
   #owner: Owner;
   /** By key, the drafts that this tab has read or written. The one that was changed last is at the end. */
@@ -57,14 +57,14 @@ export class SavedDrafts {
   /** Resolves when the stored drafts are known, and an erasure has ended. */
   #ready: Promise<unknown> = Promise.resolve();
   #erasuresCount = 0;
-  /** No write has succeeded since the last failure. Otherwise a full storage would cause an error at each keystroke. */
-  #hasReportedFailure = false;
+  /** False from a failure until a write succeeds, or a full storage would cause an error at each keystroke. */
+  #reportsFailure = true;
 
   constructor(storage: ClientStorage | OutboxStorage | undefined, owner: Owner, onError: (error: Error) => void) {
     this.#owner = owner;
     this.#storage = new SafeStorage(storage, (error) => {
-      if (!this.#hasReportedFailure) {
-        this.#hasReportedFailure = true;
+      if (this.#reportsFailure) {
+        this.#reportsFailure = false;
         onError(error);
       }
     });
@@ -75,10 +75,15 @@ export class SavedDrafts {
     return this.#owner.uid !== "" && this.#owner.state !== "stopped";
   }
 
+  /** Sets the listener. All elements of a client share one. */
+  listen(listener: DraftsListener): void {
+    this.#listener = listener;
+  }
+
   /** Call it when the user is known, and at each later start. */
   start(): void {
     this.#ready = this.#readAll();
-    this.listener?.onAvailable();
+    this.#listener?.onAvailable();
   }
 
   /** Reads a chat's draft from the storage, where another tab may have changed it since the start. */
@@ -109,7 +114,7 @@ export class SavedDrafts {
     }
     const saved: Saved = { ...draft, savedAtMs: Date.now(), wasListed };
     void this.#storage.set(key, toJsonWithoutKeys(saved)).then((isWritten) => {
-      this.#hasReportedFailure &&= !isWritten;
+      this.#reportsFailure ||= isWritten;
     });
   }
 
@@ -121,7 +126,7 @@ export class SavedDrafts {
   /** Removes the draft of a chat that was deleted or has become inaccessible, also from its message field. */
   drop(chat: DraftChat): void {
     void this.#remove(this.#toKey(chat));
-    this.listener?.onDropped(chat);
+    this.#listener?.onDropped(chat);
   }
 
   /** Drops the drafts of the chats that have ended. isCovered: whether the sync would have brought a chat's entry. */
@@ -155,7 +160,10 @@ export class SavedDrafts {
   async #readAll(): Promise<void> {
     const erasuresCount = this.#erasuresCount;
     await this.#ready;
+    // The outbox reads its keys now too, and reports a broken storage.
+    this.#reportsFailure = false;
     const texts = await this.#storage.getAll(this.#userPrefix);
+    this.#reportsFailure = true;
     if (erasuresCount !== this.#erasuresCount) {
       return;
     }

@@ -24,19 +24,18 @@ function createDrafts(client: WukongClient): Map<DraftChat, Draft> {
     connect(client, chat, drafts.get(chat));
   };
   client.on("state", ({ state }) => state === "stopped" && [...drafts.keys()].forEach(reset));
-  client.drafts.listener = {
-    onAvailable: () => {
-      for (const [chat, draft] of drafts) {
-        connect(client, chat, draft);
-      }
-    },
-    onDropped: reset,
+  const connectAll = () => {
+    for (const [chat, draft] of drafts) {
+      connect(client, chat, draft);
+    }
   };
+  // A page may have the client of an earlier version, which saves no drafts.
+  client.drafts?.listen({ onAvailable: connectAll, onDropped: reset });
   return drafts;
 }
 
 function connect({ drafts }: WukongClient, chat: DraftChat, draft: Draft | undefined): void {
-  if (drafts.isAvailable) {
+  if (drafts?.isAvailable) {
     void draft?.connect({
       load: async () => fromSaved(await drafts.load(chat)),
       save: (writing) => drafts.save(chat, toSaved(writing)),
