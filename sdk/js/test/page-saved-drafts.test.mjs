@@ -13,6 +13,11 @@ const toKey = (id, uid = "ann") => `wukong-draft:${JSON.stringify([uid, id, GROU
 const listKeys = (world) => [...world.values.keys()].filter((key) => key.startsWith("wukong-draft:"));
 const listSaved = (world) => listKeys(world).map((key) => JSON.parse(world.values.get(key)).content);
 
+function pasteFile(page) {
+  const clipboardData = { files: [new File(["a"], "a.txt")], types: ["Files"] };
+  return page.fire(page.find("textarea"), "paste", { clipboardData });
+}
+
 function createWebStorage({ values }) {
   return {
     get length() {
@@ -104,7 +109,7 @@ pageTest("edits, quotes and attachments are not saved", async (page, world, team
   await openTab(page, world, { upload: () => "https://files.example/a" });
   await page.useMenu("theirs", "Reply");
   await page.type("new");
-  await page.fire(page.focused, "paste", { clipboardData: { files: [new File(["a"], "a.txt")], types: ["Files"] } });
+  await pasteFile(page);
   assert.match(page.read(".composer")[0], /a\.txt/);
   await page.useMenu("mine", "Edit");
   await page.type(" edited");
@@ -174,6 +179,14 @@ draftTest("between tabs the last write wins, and a tab that only shows a draft w
   assert.equal(readField(page), "secret of two");
   await reload(page, world);
   assert.equal(readField(page), "");
+});
+
+pageTest("sending only a file leaves the draft of another tab alone", async (page, world, team) => {
+  await openTab(page, world, { upload: () => "https://files.example/a" });
+  world.values.set(toKey("team"), JSON.stringify({ content: "elsewhere", savedAtMs: 1 }));
+  await pasteFile(page);
+  await page.click("Send");
+  assert.deepEqual([team.rows.length, listSaved(world)], [1, ["elsewhere"]]);
 });
 
 // -- slow and broken storages
@@ -292,6 +305,26 @@ for (const [cause, end] of Object.entries(CHAT_ENDINGS)) {
   });
 }
 
+draftTest("a chat that has never been in the list loses its draft when the user deletes it", async (page, world) => {
+  await page.set({ channel: "other" });
+  await page.type("first words");
+  await Promise.all([page.element.chat.delete(), world.pass()]);
+  assert.deepEqual([readField(page), listSaved(world)], ["", ["secret"]]);
+});
+
+draftTest("a message that fails because its chat has ended is not saved", async (page, world, team) => {
+  const refusals = [];
+  world.answers.send = () => new Promise((resolve) => refusals.push(() => resolve({ reasonCode: 24 })));
+  await page.click("Send");
+  team.rows.pop();
+  Object.assign(team.state, { disbanded: true });
+  team.hint("chat_changed");
+  await page.settle();
+  refusals.at(-1)();
+  await page.settle();
+  assert.deepEqual([page.read(".problem p").length, listKeys(world)], [1, []]);
+});
+
 draftTest("a chat keeps its draft if its deletion fails", async (page, world, team) => {
   team.answers.set_chat = () => ({});
   world.answers.set_chat = failWith(400);
@@ -350,18 +383,26 @@ draftTest("a logout removes the drafts without waiting for the list of keys", as
   assert.deepEqual(listKeys(world), []);
 });
 
-draftTest("a draft that is being read during a logout does not return at the next start", async (page, world) => {
-  const { storage } = world;
-  await reload(page, world, { storage }, { channel: "other" });
-  const held = holdStorage(world, "getItem");
-  storage.getItem = held.getItem;
-  await page.set({ channel: "team" });
-  void page.client.logout();
-  page.client.start();
-  held.release();
-  await world.pass();
-  assert.deepEqual([readField(page), listKeys(world)], ["", []]);
-});
+const INTERRUPTIONS = {
+  "a logout and a new start": ({ client }) => [client.logout(), client.start()],
+  "a ban": LOGIN_ENDINGS["a ban"],
+  "the deletion of its chat": ({ chat }) => chat.delete(),
+};
+
+for (const [cause, interrupt] of Object.entries(INTERRUPTIONS)) {
+  draftTest(`a draft that is being read during ${cause} does not return`, async (page, world) => {
+    const { storage } = world;
+    await reload(page, world, { storage }, { channel: "other" });
+    const held = holdStorage(world, "getItem");
+    storage.getItem = held.getItem;
+    await page.set({ channel: "team" });
+    interrupt(page, world);
+    await page.settle();
+    held.release();
+    await world.pass();
+    assert.deepEqual([readField(page), listKeys(world)], ["", []]);
+  });
+}
 
 pageTest("a late write brings no draft back after a logout in another tab", async (page, world) => {
   const storage = holdStorage(world, "setItem", true);
