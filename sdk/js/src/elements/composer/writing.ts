@@ -1,8 +1,16 @@
 /** A text in the message field with the mentions that its writer has picked, which move as the text changes. */
 import { TEXT } from "../../client/content.js";
+import type { DraftContent } from "../../client/storage/saved-drafts.js";
 import type { RawContent } from "../../wukong-client.js";
 import { countCommonStart } from "../text-model/characters.js";
-import { coversName, type Mention, matchTypedNames, type Names, toMentionField } from "../text-model/mentions.js";
+import {
+  coversName,
+  type Mention,
+  matchTypedNames,
+  type Names,
+  readRanges,
+  toMentionField,
+} from "../text-model/mentions.js";
 import { findEnd, overlaps, type Span } from "../text-model/parts.js";
 
 export interface Writing {
@@ -60,6 +68,14 @@ export function trimText(text: string): string {
   const lead = text.slice(0, text.indexOf(trimmed));
   const indentation = lead.slice(lead.lastIndexOf("\n") + 1);
   return trimmed.includes("\n") || /\t|.{4}/.test(indentation) ? indentation + trimmed : trimmed;
+}
+
+export function toSaved({ text, picks }: Writing): DraftContent {
+  return { content: text, mention: toMentionField(picks) };
+}
+
+export function fromSaved(saved: DraftContent | undefined): Writing {
+  return saved ? { text: saved.content, picks: readRanges(saved.content, saved) } : BLANK;
 }
 
 /** Returns the content to send. names: those of the users whom the writer can mention without picking them. */
