@@ -2,7 +2,7 @@
 type TimerId = number & { unref?(): void };
 declare function setTimeout(action: () => void, delayMs?: number): TimerId;
 declare function clearTimeout(id: TimerId | undefined): void;
-declare const console: { error(...values: unknown[]): void };
+declare const console: { error(...values: unknown[]): void; warn(...values: unknown[]): void };
 
 interface URL {
   readonly href: string;

@@ -52,7 +52,7 @@ chatTest("an old chat beyond the list delivers only new messages, without readin
     world.group("top").store("top");
   });
   assert.deepEqual([heard, idsOf(client)], [["top", "1001", "1002"], ["top"]]);
-  assert.ok(world.calls.filter((each) => each.name === "history").length <= 3);
+  assert.ok(world.calls.filter((each) => each.name === "history" && each.channel_id === "team").length <= 3);
 });
 
 chatTest("a bot that resumes finds the new chats beyond its list that are read", async (world) => {

@@ -35,6 +35,7 @@ class Operator:
     def __init__(self, server: FixedPorts) -> None:
         self._server = server
         self._backups = server.directory / "backups"
+        self._snapshot = server.directory / "snapshot"
 
     def back_up(self) -> None:
         shutil.rmtree(self._backups, ignore_errors=True)
@@ -43,6 +44,17 @@ class Operator:
     def restore(self) -> None:
         self._delete_data()
         self._run("restore", self._backups, "--data-dir", self._server.data_dir)
+        self._server.start()
+
+    def take_snapshot(self) -> None:
+        shutil.rmtree(self._snapshot, ignore_errors=True)
+        self._server.kill()
+        shutil.copytree(self._server.data_dir, self._snapshot, ignore=shutil.ignore_patterns("*.sock"))
+        self._server.start()
+
+    def roll_back(self) -> None:
+        self._delete_data()
+        self._snapshot.rename(self._server.data_dir)
         self._server.start()
 
     def install(self) -> None:

@@ -84,7 +84,8 @@ export type MessageFields = Pick<Message, RequiredField | "content"> & Partial<M
 
 /** A message id has the milliseconds since this time above its lowest 22 bits. */
 const ID_BASE_MS = 1_288_834_974_657;
-const IDS_PER_MS = 2 ** 22;
+/** @internal */
+export const IDS_PER_MS = 2 ** 22;
 /** Ids never fall, so they stay ahead after the server's clock was set back. A time this far ahead is not used. */
 const AHEAD_LIMIT_S = 60;
 
@@ -130,6 +131,11 @@ export function withStoredTime(message: Message): Message {
 export function readStoredMs({ messageId, timestamp }: MessageFields): number {
   const idMs = Number(messageId) / IDS_PER_MS + ID_BASE_MS;
   return Math.min(Math.max(idMs, timestamp * 1000), timestamp * 1000 + 999);
+}
+
+/** @internal Returns the lowest id that a message of this unix second can have. */
+export function toFirstId(timestamp: number): number {
+  return (timestamp * 1000 - ID_BASE_MS) * IDS_PER_MS;
 }
 
 /** Converts a row of the chat `channelId`, without its reactions, pin and read counts. */

@@ -49,8 +49,8 @@ export class App {
     client.subscribe(() => this.#observe());
     client.on("error", (error) => this.#onError(error));
     if (isListening) {
-      client.on("message", ({ channelId, channelType, messageSeq }) =>
-        report(JSON.stringify({ type: "received", chat: `${channelType}:${channelId}`, messageSeq })),
+      client.on("message", ({ channelId, channelType, messageSeq, messageId }) =>
+        report(JSON.stringify({ type: "received", chat: `${channelType}:${channelId}`, messageSeq, messageId })),
       );
     }
     client.start();

@@ -2,6 +2,9 @@
 import { api } from "../setup.mjs";
 import { allChatsOf, chatsOf, GROUPS, toFields, toStoredFields, USERS } from "./world.mjs";
 
+/** A message id has the milliseconds since this time above its lowest 22 bits. */
+const ID_BASE_MS = 1_288_834_974_657;
+
 class Ledger {
   /** Faults that no later event can repair. */
   faults = new Set();
@@ -9,7 +12,7 @@ class Ledger {
   streams = new Map();
   /** Counts the new installations. */
   installation = 0;
-  /** Counts those and the restores. Seqs can be compared only within a generation. */
+  /** Counts those, the restores and the rollbacks. Seqs can be compared only within a generation. */
   generation = 0;
   /** The server has made a change since the last sync of which it tells no client. */
   hasSilentChange = false;
@@ -21,6 +24,24 @@ class Ledger {
   #messages = new Map();
   /** By generation and channel, the last seq that `readChannel` has seen. */
   #lastSeqs = new Map();
+  #replacedAtMs = 0;
+
+  onDataReplaced() {
+    this.generation++;
+    this.#replacedAtMs = Date.now();
+  }
+
+  /** Whether a message was stored in the present generation. */
+  isOfPresentData(messageId) {
+    return Number(BigInt(messageId) >> 22n) + ID_BASE_MS > this.#replacedAtMs;
+  }
+
+  /** Takes a client's warning that the server has lost messages. */
+  onWarning(text) {
+    if (this.generation === 0) {
+      this.faults.add(`a false warning: ${text}`);
+    }
+  }
 
   get storedCount() {
     return [...this.#lastSeqs.values()].reduce((sum, seq) => sum + seq, 0);
@@ -31,6 +52,8 @@ class Ledger {
     const { clientMsgNo, text } = fields;
     if (type === "received") {
       page.received.push(fields);
+    } else if (type === "warned") {
+      this.onWarning(text);
     } else if (type === "failed") {
       const message = this.#messages.get(clientMsgNo);
       message.hasFailed ||= message.device === device;

@@ -132,6 +132,8 @@ async function run() {
   await checkWholeHistory(devices);
 }
 
+// The bot runs in this process.
+console.warn = (text) => ledger.onWarning(text);
 const steps = chooseSteps();
 const devices = [USERS[0], ...USERS].map(createDevice);
 const interrupted = new Promise((_, reject) => {

@@ -46,7 +46,7 @@ const SCRIPT = compile(SOURCE);
 /** What a context has beside ECMAScript, timers and the network. */
 const GLOBALS = {
   ...{ AbortController, Blob, TextDecoder, TextEncoder, URL },
-  ...{ atob, btoa, console, crypto, performance, queueMicrotask },
+  ...{ atob, btoa, crypto, performance, queueMicrotask },
 };
 
 async function runInPage(page, command, fields) {
@@ -82,6 +82,7 @@ export class ContextPlatform {
     const context = createContext({
       ...GLOBALS,
       ...createNetworkGlobals(settings.name),
+      console: { ...console, warn: (text) => report(JSON.stringify({ type: "warned", text })) },
       setTimeout: (action, delayMs) => setTimeout(untilLeft(action), delayMs),
       clearTimeout,
     });

@@ -2,12 +2,14 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { api } from "../setup.mjs";
 import { person } from "../ways.mjs";
+import { bot } from "./bot.mjs";
 import { createContent } from "./device-steps.mjs";
 import { ledger } from "./ledger.mjs";
 import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
 import {
   askOperator,
   CHANGING_GROUPS,
+  chatsOf,
   createGroups,
   GROUPS,
   OTHERS,
@@ -21,7 +23,8 @@ import {
 const OPEN_STREAMS_LIMIT_COUNT = 2;
 const STRANGERS_LIMIT_COUNT = 10;
 const openStreams = new Set();
-let hasBackup = false;
+/** The request to the operator that returns the server to its last backup or disk snapshot. */
+let wayBack;
 
 // -- messages
 
@@ -160,31 +163,68 @@ function chooseRule({ dice }) {
 
 // -- the operator
 
-/** Replaces the server's data. The networks are cut meanwhile, so that the ledger sees each acknowledged message. */
-async function replaceData(devices, replace) {
+async function whileCutOff(devices, action) {
   for (const device of devices) {
     device.page?.link.cut();
   }
-  await ledger.readAllChannels();
-  await replace();
-  ledger.generation++;
-  openStreams.clear();
-  for (const device of devices) {
-    device.setNetwork(device.network);
+  try {
+    await action();
+  } finally {
+    for (const device of devices) {
+      device.setNetwork(device.network);
+    }
   }
 }
 
-async function backUpOrRestore({ devices }) {
-  hasBackup = !hasBackup;
-  await (hasBackup ? askOperator("back_up") : replaceData(devices, () => askOperator("restore")));
-  return hasBackup ? "backup" : "restore";
+/** Replaces the server's data. The networks are cut meanwhile, so that the ledger sees each acknowledged message. */
+function replaceData(devices, replace) {
+  return whileCutOff(devices, async () => {
+    await ledger.readAllChannels();
+    ledger.onDataReplaced();
+    openStreams.clear();
+    wayBack = undefined;
+    await replace();
+  });
+}
+
+/** Each chat then gets a message to lose, because without a new epoch, only lost messages reveal lost changes. */
+async function takeSnapshot() {
+  await askOperator("take_snapshot");
+  // Rules and mutes don't stop the system account, and a block stops only one of two users.
+  const people = [...USERS, "robot"];
+  const pairs = people.flatMap((to) =>
+    people.filter((uid) => uid !== to).map((uid) => ({ ...person(to), from_uid: uid })),
+  );
+  const send = (fields) => api.messageSend({ ...fields, payload: "after the snapshot" });
+  await Promise.allSettled([...GROUPS.map(toFields), ...pairs].map(send));
+}
+
+/** Copies the server's data, or returns to that copy. New messages then reuse seqs before the devices are back. */
+async function copyOrReturn(step) {
+  const { devices, dice } = step;
+  const request = wayBack;
+  if (request) {
+    await replaceData(devices, async () => {
+      // The ids in a bot's positions are rounded up to a second.
+      await Promise.all([askOperator(request), sleep(1_000)]);
+      for (const chat of chatsOf(step.device.uid)) {
+        await post({ ...step, chat }, dice.pick([0, 1, 2, 3, 8]));
+      }
+    });
+  } else if (dice.chance(0.4)) {
+    await askOperator("back_up");
+    wayBack = "restore";
+  } else {
+    await whileCutOff(devices, takeSnapshot);
+    wayBack = "roll_back";
+  }
+  return request ?? `copy for ${wayBack}`;
 }
 
 async function install(dice) {
   await askOperator("install");
   await createGroups(dice);
   ledger.installation++;
-  hasBackup = false;
 }
 
 export const BACK_END_STEPS = {
@@ -202,6 +242,7 @@ export const BACK_END_STEPS = {
     replaceDraft: [1, continueStream(replaceDraft)],
     endStream: [3, continueStream(endStream)],
   },
+  bot: { stopOrStartBot: [1, () => bot.stopOrStart()] },
   members: {
     removeMember: [1, removeMember],
     addMember: [3, changeGroup("channelSubscriberAdd", subscribers)],
@@ -217,6 +258,6 @@ export const BACK_END_STEPS = {
 };
 
 export const OPERATOR_STEPS = {
-  backups: { backUpOrRestore: [1, backUpOrRestore] },
+  backups: { copyOrReturn: [2, copyOrReturn] },
   installations: { install: [0.3, ({ devices, dice }) => replaceData(devices, () => install(dice))] },
 };

@@ -1,5 +1,6 @@
 /** The sync after each round of steps: the networks heal, and each device must come to show what a new one shows. */
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { bot } from "./bot.mjs";
 import { compareScreens, findUnstored } from "./compare.mjs";
 import { checkEvents } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
@@ -122,6 +123,7 @@ export async function syncAndCheck(devices) {
   await settle(devices, "refresh()", refresh);
   await settle(devices, "screen", checkScreen).catch(collect);
   await settle(devices, "offline start", checkOfflineStart).catch(collect);
+  await settle([{ name: "bot" }], "events", () => bot.check()).catch(collect);
   if (differences.length > 0) {
     throw new Error(differences.join("\n"));
   }

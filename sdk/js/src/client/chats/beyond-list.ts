@@ -4,6 +4,7 @@
  * It asks for the longest list that the server allows, and reads entries from its top until it reaches an old chat.
  */
 import type { Entry, SyncAnswer } from "../answers.js";
+import type { MessageStore } from "./message-store.js";
 import { type ChatId, takeIds } from "./unloaded-chats.js";
 
 /** The server moves up to 8 large entries to the end of the ids. The id before them is that of the oldest chat. */
@@ -12,8 +13,7 @@ const TAIL_COUNT = 9;
 interface Search {
   /** The client has missed no message from before this unix second. */
   since: number;
-  /** Whether the client may lack messages of the chat up to its last seq. */
-  mayBeBehind(id: ChatId): boolean;
+  findStore(id: string, type: number): MessageStore | undefined;
   /** The number of ids in a call. */
   pageCount: number;
   read(ids: ChatId[]): Promise<SyncAnswer | undefined>;
@@ -29,9 +29,19 @@ export function endsRecentChats(entry: Entry | undefined, since: number): boolea
 export async function searchBeyondList(page: SyncAnswer, search: Search): Promise<boolean> {
   const { rest = [] } = page;
   let hasReachedOld = false;
+  let hasReachedIntact = false;
+  const isAtEnd = ([id, type, lastSeq]: ChatId) => lastSeq <= (search.findStore(id, type)?.position ?? 0);
+  // After a loss, a chat may have grown back to its old length. It then comes before all that have no new message.
+  const mayBeBehind = (chat: ChatId) =>
+    !isAtEnd(chat) || (!hasReachedIntact && search.findStore(chat[0], chat[1])?.checkpoint.doubted);
+  // A bot that resumes searches back to its first start. If it has the last message of the oldest named chat, it has
+  // been running after all older chats had theirs.
+  const [oldest] = rest.slice(-TAIL_COUNT);
+  const knowsOldest = oldest !== undefined && oldest[2] > 0 && isAtEnd(oldest);
   const take = (entries: Entry[]) => {
     for (const entry of entries) {
       hasReachedOld ||= endsRecentChats(entry, search.since);
+      hasReachedIntact ||= !entry.pinned && endsAtMark(entry, search.findStore(entry.channel_id, entry.channel_type));
       search.deliver(entry);
     }
   };
@@ -44,10 +54,17 @@ export async function searchBeyondList(page: SyncAnswer, search: Search): Promis
     }
   };
   take(page.chats);
-  const ids = rest.slice(0, -TAIL_COUNT).filter(search.mayBeBehind);
+  let ids = rest.slice(0, -TAIL_COUNT).filter(mayBeBehind);
   while (ids.length > 0 && !hasReachedOld) {
     await readAll(ids.splice(0, search.pageCount));
+    ids = ids.filter(mayBeBehind);
   }
   await readAll(rest.slice(-TAIL_COUNT));
-  return hasReachedOld || !(page.more || page.beyond);
+  return hasReachedOld || knowsOldest || !(page.more || page.beyond);
+}
+
+/** Whether the chat's last message is the one that the client had before this connection. */
+function endsAtMark({ message, last_seq: lastSeq }: Entry, store: MessageStore | undefined): boolean {
+  const mark = store?.checkpoint.doubted;
+  return mark?.seq === lastSeq && Number(message?.message_idstr) <= mark.maxId;
 }

@@ -14,6 +14,7 @@ import type { Page } from "../storage/snapshot.js";
 import type { ChatEntry } from "./chat-entry.js";
 import type { OldMessages } from "./delivery-start.js";
 import type { MessageStore } from "./message-store.js";
+import { type Resumption, toResumption } from "./positions.js";
 import { addReads, type Cause, findReads, type Reads, type Seqs } from "./reads.js";
 import type { StreamTexts } from "./stream-texts.js";
 
@@ -27,6 +28,14 @@ export interface PlannedChat {
   readonly isOpen: boolean;
   readonly isLarge: boolean;
   render(): void;
+}
+
+/** The messages that cause no event: those up to `lastSeq` that are earlier than some moment. */
+interface Skipped {
+  lastSeq: number;
+  isEarlier(message: MessageFields): boolean;
+  /** After a loss: where another client has to resume until this one has found the first new message. */
+  resumption?: Resumption;
 }
 
 type PlanContext = Pick<Context, "hasListeners" | "findRefresh">;
@@ -46,8 +55,8 @@ export class ReadPlan {
   #chat: PlannedChat;
   #store: MessageStore;
   #context: PlanContext;
-  /** Set for a chat that may be an old one which returns to the list: then its earlier messages are not delivered. */
-  #old: OldMessages | undefined;
+  /** Set for a chat that may be an old one which returns to the list, and for one that has lost messages. */
+  #old: Skipped | undefined;
 
   constructor(chat: PlannedChat, context: PlanContext) {
     this.#chat = chat;
@@ -205,6 +214,7 @@ export class ReadPlan {
     const seq = preview.messageSeq;
     const known = store.find(seq);
     this.#chat.entry.preview = preview;
+    store.checkpoint.note(preview);
     if (known && known.version >= preview.version && (!known.isStreaming || preview.isStreaming)) {
       return;
     }
@@ -219,13 +229,16 @@ export class ReadPlan {
     }
   }
 
-  /** Continues with the message `seq` if earlier ones are missing. */
+  /** Continues with the message `seq`, and drops the earlier ones if some of them are missing or may be lost. */
   skipTo(seq: number): void {
-    if (seq - 1 > (this.#store.position ?? Infinity)) {
-      this.#store.restartAt(seq - 1);
+    const store = this.#store;
+    const { position = Infinity, checkpoint } = store;
+    if (seq - 1 > position || (seq > position && checkpoint.doubted)) {
+      checkpoint.dismiss();
+      store.restartAt(seq - 1);
       this.#unload();
     }
-    this.#store.deliver(seq);
+    store.deliver(seq);
   }
 
   #unload(): void {
@@ -240,14 +253,46 @@ export class ReadPlan {
     if (position !== undefined) {
       this.#store.restartAt(position);
     }
+    this.#forgetPages();
+  }
+
+  #forgetPages(): void {
     this.#unload();
     this.cursor = undefined;
     this.epoch = undefined;
   }
 
+  /**
+   * Begins anew after the server has lost messages, and treats those as old that the chat had delivered before.
+   *
+   * lastSeq: a seq that exists now, and after which all messages are new.
+   */
+  rewind(lastSeq: number): void {
+    const store = this.#store;
+    const { mark } = store.checkpoint;
+    if (mark && store.position && !this.mayBeOld) {
+      const oldSeq = Math.min(store.position, lastSeq);
+      const isEarlier = ({ messageId }: MessageFields) => Number(messageId) <= mark.maxId;
+      this.#old = { lastSeq: oldSeq, isEarlier, resumption: toResumption(oldSeq, mark) };
+    }
+    // Without a mark, nothing tells the new messages from the others.
+    store.rewind(mark ? 0 : lastSeq, lastSeq);
+    this.#forgetPages();
+    this.add({ newest: this.isFollowed });
+  }
+
+  /** Where another client continues. Undefined while this one does not know where its own delivery begins. */
+  get resumption(): Resumption | undefined {
+    const { position, checkpoint } = this.#store;
+    if (this.mayBeOld) {
+      return this.#old?.resumption;
+    }
+    return position === undefined ? undefined : toResumption(position, checkpoint.mark);
+  }
+
   /** Notes which messages may be older than this client. Those that the server has pushed are not. */
   skipIfOld({ beforeMs, lastSeq }: OldMessages): void {
-    this.#old = { beforeMs, lastSeq: this.#store.limitToUnpushed(lastSeq) };
+    this.#old = { lastSeq: this.#store.limitToUnpushed(lastSeq), isEarlier: (each) => readStoredMs(each) < beforeMs };
   }
 
   /** Whether the next message after the position may be older than this client. */
@@ -257,7 +302,7 @@ export class ReadPlan {
 
   isOld(message: MessageFields): boolean {
     const old = this.#old;
-    return old !== undefined && message.messageSeq <= old.lastSeq && readStoredMs(message) < old.beforeMs;
+    return old !== undefined && message.messageSeq <= old.lastSeq && old.isEarlier(message);
   }
 
   /** Call it for the first message that is not old, because no later one is. */

@@ -1,0 +1,324 @@
+/** A server that has lost messages and reuses their seqs, after a disk snapshot or a restore. */
+import assert from "node:assert/strict";
+import { GROUP } from "../src/wukong-client.js";
+import { chatTest, failWith, textsOf } from "./chat-world.mjs";
+
+const BOT = { listens: true, start: "unread" };
+const texts = (word, count) => Array.from({ length: count }, (_, index) => `${word}${index}`);
+const refuse = () => Promise.reject({ code: 403, message: "no member", data: { code: "channel_not_accessible" } });
+
+/** Defines a test that also gets a function which counts the client's warnings. */
+function lossTest(title, body) {
+  chatTest(title, (world, team, { mock }) => {
+    const warn = mock.method(console, "warn", () => {});
+    return body(world, team, () => warn.mock.callCount());
+  });
+}
+
+/** Keeps the first messages of a group, and stores new ones. Returns their texts. */
+function rollBack(group, keptCount, newCount) {
+  group.rows.length = keptCount;
+  return texts("new", newCount).map((text) => group.store(text) && text);
+}
+
+/** Starts a client whose group has two old messages, and pushes it three more. */
+async function startWithLost(world, team, options) {
+  team.fill(2);
+  team.state.read_seq = 2;
+  const device = await world.start(options);
+  for (const text of texts("lost", 3)) {
+    team.post(text);
+  }
+  await world.pass();
+  device.heard.length = 0;
+  return device;
+}
+
+async function stopAndSave(world, { client }) {
+  const { positions } = client;
+  await world.stop();
+  await world.pass();
+  return positions;
+}
+
+for (const epoch of ["0", "1"]) {
+  for (const newCount of [0, 1, 3, 4, 250]) {
+    const title = `after 3 lost and ${newCount} new messages in epoch ${epoch}`;
+    const lose = (world, team) => {
+      world.epoch = epoch;
+      return rollBack(team, 2, newCount);
+    };
+
+    lossTest(`${title}, a running and a resuming bot get each new one once`, async (world, team, countWarnings) => {
+      const running = await startWithLost(world, team, BOT);
+      const { positions } = running.client;
+      await world.whileDisconnected(() => lose(world, team));
+      const resuming = await world.start({ ...BOT, positions });
+      team.post("live");
+      await world.whileDisconnected();
+      const due = [...texts("new", newCount), "live"];
+      assert.deepEqual([running.heard, resuming.heard, countWarnings()], [due, due, 2]);
+      assert.deepEqual((await world.start({ ...BOT, positions: resuming.client.positions })).heard, []);
+    });
+
+    for (const [isOpen, listens, isReloaded] of [0, 1, 2, 3, 4, 5, 6, 7].map((bits) => [
+      bits & 1,
+      bits & 2,
+      bits & 4,
+    ])) {
+      const page = `${isOpen ? "an open" : "a closed"} ${isReloaded ? "stored " : ""}chat${listens ? " with a listener" : ""}`;
+      lossTest(`${title}, ${page} equals that of a new device`, async (world, team) => {
+        const options = { isOpen: Boolean(isOpen), listens: Boolean(listens), storage: world.storage };
+        let device = await startWithLost(world, team, options);
+        if (isReloaded) {
+          await world.stop();
+          lose(world, team);
+          device = await world.start(options);
+        } else {
+          await world.whileDisconnected(() => lose(world, team));
+        }
+        const { chat, heard } = device;
+        const all = ["1", "2", ...texts("new", newCount)];
+        assert.deepEqual([chat.lastMessage.text, chat.unread], [all.at(-1), newCount]);
+        assert.deepEqual(textsOf(chat), all.slice(-chat.messages.length));
+        assert.ok(!isOpen || chat.messages.length >= Math.min(all.length, 50));
+        assert.deepEqual(heard, listens && !isReloaded ? texts("new", newCount) : []);
+        assert.doesNotMatch(world.storedText, /lost/);
+      });
+    }
+  }
+}
+
+for (const newCount of [0, 3]) {
+  lossTest(
+    `a push that overtakes the list after ${newCount} new messages comes once and in order`,
+    async (world, team) => {
+      const { heard } = await startWithLost(world, team, { listens: true });
+      const release = world.hold("sync");
+      await world.whileDisconnected(() => rollBack(team, 2, newCount));
+      team.post("live");
+      await world.pass();
+      await release();
+      assert.deepEqual(heard, [...texts("new", newCount), "live"]);
+    },
+  );
+
+  lossTest(`an own message that overtakes the list after ${newCount} new ones causes no event`, async (world, team) => {
+    const { chat, heard } = await startWithLost(world, team, { listens: true, isOpen: true });
+    const releases = ["sync", "changes"].map((name) => world.hold(name));
+    await world.whileDisconnected(() => rollBack(team, 2, newCount));
+    await chat.send("mine");
+    await Promise.all(releases.map((release) => release()));
+    const due = texts("new", newCount);
+    assert.deepEqual([heard, textsOf(chat)], [due, ["1", "2", ...due, "mine"]]);
+  });
+}
+
+lossTest("a lost message that waited for an earlier one is dropped without a new epoch", async (world, team) => {
+  team.fill(1);
+  const { chat, heard } = await world.start({ listens: true });
+  team.store("lost");
+  team.post("lost too");
+  await world.whileDisconnected(() => rollBack(team, 1, 3));
+  assert.deepEqual([heard, textsOf(chat)], [texts("new", 3), ["1", ...texts("new", 3)]]);
+});
+
+lossTest("an answer that was requested before a loss does not end the doubt", async (world, team) => {
+  const session = { url: "ws://test", uid: "ann", calls: ["sync"] };
+  const backend = async (name, body) => {
+    const answer = name === "session" ? session : structuredClone(world.answer(name, body));
+    return world.answers[name]?.(answer) ?? answer;
+  };
+  const { client, heard } = await startWithLost(world, team, { listens: true, backend });
+  const release = world.hold("sync");
+  void client.refresh();
+  await world.whileDisconnected(() => rollBack(team, 2, 4));
+  await release();
+  assert.deepEqual(heard, texts("new", 4));
+});
+
+lossTest("a bot that stops while it recovers resumes with the first new message", async (world, team) => {
+  const first = await startWithLost(world, team, BOT);
+  world.hold("history");
+  await world.whileDisconnected(() => rollBack(team, 2, 3));
+  const positions = await stopAndSave(world, first);
+  world.answers = {};
+  assert.deepEqual([first.heard, (await world.start({ ...BOT, positions })).heard], [[], texts("new", 3)]);
+});
+
+lossTest("a chat that is not in the list delivers all from its next message on", async (world, team) => {
+  const { heard } = await startWithLost(world, team, { listens: true });
+  team.isListed = false;
+  await world.whileDisconnected();
+  await world.whileDisconnected(() => rollBack(team, 2, 3));
+  team.post("live");
+  await world.pass();
+  assert.deepEqual(heard, [...texts("new", 3), "live"]);
+});
+
+lossTest("a loss is noticed in a chat whose messages were all hidden", async (world, team) => {
+  team.fill(5);
+  team.state.first_seq = 6;
+  const { heard } = await world.start({ listens: true });
+  team.state.first_seq = 1;
+  await world.whileDisconnected(() => rollBack(team, 2, 4));
+  assert.deepEqual(heard, texts("new", 4));
+});
+
+lossTest("a lost edit of the last message leaves the list", async (world, team) => {
+  const [row] = team.fill(1);
+  const kept = { ...row, version: "0" };
+  const { chat } = await world.start();
+  team.edit(row, "lost");
+  await world.pass();
+  await world.whileDisconnected(() => Object.assign(row, kept));
+  assert.equal(chat.lastMessage.text, "1");
+});
+
+lossTest("a page shows the new messages of a server whose clock is behind", async (world, team) => {
+  const { chat } = await startWithLost(world, team, { isOpen: true });
+  await world.whileDisconnected(() => {
+    team.rows.length = 2;
+    for (const [index, text] of texts("new", 4).entries()) {
+      team.store(text, "bob", { message_idstr: `${index + 1}` });
+    }
+  });
+  assert.deepEqual(textsOf(chat), ["1", "2", ...texts("new", 4)]);
+});
+
+for (const isResumed of [false, true]) {
+  lossTest(`a ${isResumed ? "resuming" : "running"} bot finds the losses beyond its list`, async (world) => {
+    const options = { ...BOT, chatCount: 1 };
+    const groups = texts("g", 20).map((id) => world.group(id));
+    world.pageCount = 2;
+    let device = await world.start(options);
+    for (const group of groups) {
+      group.post("lost");
+      group.state.read_seq = 1;
+    }
+    await world.whileDisconnected();
+    const lose = () => groups.slice(0, 8).map((group) => rollBack(group, 0, 1));
+    device.heard.length = 0;
+    if (isResumed) {
+      const positions = await stopAndSave(world, device);
+      lose();
+      device = await world.start({ ...options, positions });
+    } else {
+      await world.whileDisconnected(lose);
+    }
+    assert.deepEqual(device.heard, Array(8).fill("new0"));
+  });
+}
+
+// -- saved positions
+
+lossTest("a bot that has raised a position gets no repeats", async (world, team, countWarnings) => {
+  const positions = await stopAndSave(world, await startWithLost(world, team, BOT));
+  team.fill(3);
+  const { heard } = await world.start({ ...BOT, positions: { ...positions, "2:team": 7 } });
+  assert.deepEqual([heard, countWarnings()], [["8"], 0]);
+});
+
+for (const [keptCount, due] of [
+  [5, ["lost2"]],
+  [2, []],
+]) {
+  lossTest(`a bot that has lowered a position continues there, if ${keptCount} of 5 are kept`, async (world, team) => {
+    const positions = await stopAndSave(world, await startWithLost(world, team, BOT));
+    const added = rollBack(team, keptCount, 3);
+    const { heard } = await world.start({ ...BOT, positions: { ...positions, "2:team": 4 } });
+    assert.deepEqual(heard, [...due, ...added]);
+  });
+}
+
+lossTest("positions have 31 bits, and other keys than chats only with the option start", async (world, team) => {
+  const { positions } = (await startWithLost(world, team, BOT)).client;
+  assert.ok(Object.values(positions).every((value) => value === (value & 0x7fffffff)));
+  assert.deepEqual(
+    Object.keys(positions).filter((key) => !key.startsWith("0:")),
+    ["2:team"],
+  );
+  assert.deepEqual((await world.start()).client.positions, { "2:team": 5 });
+});
+
+/** Returns the positions of a bot that has had one message in each of 30 groups. */
+async function saveManyChats(world) {
+  const device = await world.start(BOT);
+  for (const id of texts("g", 30)) {
+    world.group(id).post(id);
+    world.group(id).state.read_seq = 1;
+  }
+  await world.pass();
+  return stopAndSave(world, device);
+}
+
+lossTest(
+  "a resuming bot reads no history of unchanged chats beyond its list, or of groups that it has left",
+  async (world) => {
+    const positions = await saveManyChats(world);
+    world.group("g3").isListed = false;
+    world.answers.history = refuse;
+    world.pageCount = 2;
+    const calls = await world.callsOf(() => world.start({ ...BOT, chatCount: 1, positions }));
+    assert.deepEqual(new Set(calls), new Set(["sync", "blocked"]));
+    assert.ok(calls.length < 10, `${calls}`);
+  },
+);
+
+lossTest("positions without ids cause no error for a group that the bot has left", async (world, team) => {
+  team.isListed = false;
+  world.answers.history = refuse;
+  const calls = await world.callsOf(() => world.start({ listens: true, positions: { "2:team": 3 } }));
+  assert.ok(calls.includes("history"));
+});
+
+lossTest(
+  "a resuming bot with more chats than the longest list gets its new message without an error",
+  async (world) => {
+    const positions = await saveManyChats(world);
+    world.group("g0").store("question");
+    world.pageCount = 2;
+    world.answers.sync = (page, body) => (body.limit > 20 ? world.answer("sync", { ...body, limit: 20 }) : page);
+    assert.deepEqual((await world.start({ ...BOT, chatCount: 1, positions })).heard, ["question"]);
+  },
+);
+
+// -- without a loss
+
+lossTest("a reconnect without news makes no further call, also not for the next push", async (world, team) => {
+  const { heard } = await startWithLost(world, team, BOT);
+  // The first reconnect gets a new entry, and the second one none.
+  for (const _ of [1, 2]) {
+    assert.deepEqual((await world.callsOf(() => world.whileDisconnected())).sort(), ["blocked", "sync"]);
+  }
+  assert.deepEqual([await world.callsOf(() => team.post("next")), heard], [[], ["next"]]);
+});
+
+lossTest("a catch-up checks the last known message in its first call", async (world, team, countWarnings) => {
+  const { heard } = await startWithLost(world, team, { listens: true });
+  const calls = await world.callsOf(() => world.whileDisconnected(() => team.fill(3)));
+  assert.deepEqual([calls.sort(), heard, countWarnings()], [["blocked", "history", "sync"], ["6", "7", "8"], 0]);
+});
+
+lossTest("a push is delivered after a reconnect although the user may not read the chat", async (world, team) => {
+  const { chat, heard } = await startWithLost(world, team, { listens: true });
+  world.hold("sync");
+  world.answers.history = failWith(403);
+  await world.whileDisconnected();
+  team.post("live");
+  await world.pass();
+  assert.deepEqual([heard, chat.error], [["live"], undefined]);
+});
+
+lossTest("imported messages whose ids fall are no loss", async (world, _, countWarnings) => {
+  const group = world.group("imported");
+  const add = (count) =>
+    Array.from({ length: count }, () => group.store("old", "bob", { message_idstr: `${999 - group.rows.length}` }));
+  add(60);
+  const { client, heard } = await world.start({ listens: true });
+  const chat = client.chat("imported", GROUP);
+  chat.subscribe(() => {});
+  await world.whileDisconnected(() => add(2));
+  await chat.loadOlder();
+  assert.deepEqual([chat.messages.length, heard.length, countWarnings()], [62, 2, 0]);
+});
