@@ -92,3 +92,16 @@ chatTest("a refusal that a restore overtakes does not skip to the last seq from 
   assert.equal(world.errors.splice(0).length, 1);
   await release();
 });
+
+chatTest("a first page without read counts gets them if the chat's entry overtakes it", async (world, team) => {
+  team.fill(1, "ann");
+  team.isListed = false;
+  const release = world.hold("history");
+  await world.start({ isOpen: true });
+  world.calls = [];
+  team.isListed = true;
+  team.hint("chat_changed");
+  await world.pass();
+  await release();
+  assert.ok(world.calls.some(({ name, counts }) => name === "changes" && counts));
+});

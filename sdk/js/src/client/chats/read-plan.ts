@@ -47,7 +47,7 @@ export class ReadPlan {
   epoch: string | undefined;
   /** The store's messages have all changes up to this cursor of the call `changes`. */
   cursor: string | undefined;
-  /** The number of calls of `markStale`. */
+  /** Rises when a first page that is on its way may be out of date. */
   staleCount = 0;
   /** The reads that have not begun. */
   pending: Reads = {};
@@ -180,9 +180,10 @@ export class ReadPlan {
         this.note("edited");
       }
     }
-    if (!previous && this.#chat.type !== PERSON && this.#chat.isOpen && this.isLoaded && this.hasCounts) {
-      // The pages came without read counts.
-      this.add({ changes: true, counts: true });
+    if (!previous && this.#chat.type !== PERSON && this.#chat.isOpen && this.hasCounts) {
+      // The pages came without read counts, and so does a first page that is on its way.
+      this.add({ changes: this.isLoaded, counts: this.isLoaded });
+      this.staleCount++;
     }
     store.lastSeq = Math.max(store.lastSeq, lastSeq);
     this.#chat.entry.preview = undefined;
