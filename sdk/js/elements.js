@@ -325,7 +325,7 @@ img {
 var bubble_default = '/* The bubble of a message and its contents. */\n.bubble {\n  display: flow-root;\n  padding: 7px 12px;\n  /* Stacked accents would otherwise cover other messages. */\n  overflow: clip;\n  border-radius: var(--_radius);\n  background: var(--_paper);\n  color: var(--_ink);\n  line-height: 21px;\n  overflow-wrap: anywhere;\n}\n/* Very wide letters or narrow columns make even a folded text too high to scroll past. */\n.bubble.long {\n  max-height: 7000px;\n  overflow: hidden auto;\n}\n.first.own .bubble {\n  border-start-end-radius: calc(var(--_radius) * 0.3);\n}\n.first:not(.own) .bubble {\n  border-start-start-radius: calc(var(--_radius) * 0.3);\n}\n.bubble :focus-visible {\n  outline-color: var(--_link);\n  outline-offset: 1px;\n}\n.words {\n  white-space: pre-wrap;\n}\n.words a[href] {\n  color: var(--_link);\n  text-underline-offset: 2px;\n}\n/* As a box of its own, it has no underline and stays apart from the text that the sender has chosen. */\n.host {\n  display: inline-block;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.absent {\n  color: var(--_soft-ink);\n}\n.absent:not(:lang(zh)) {\n  font-style: italic;\n}\n.mention {\n  color: var(--_link);\n  font-weight: 600;\n}\n.streaming:not(.markdown:has(*))::after,\n.streaming > :is(p, .headline):last-child::after,\n.streaming > blockquote:last-child > p:last-child::after,\n.streaming > :is(ul, ol):last-child > :last-child > p:last-child::after {\n  content: "";\n  display: inline-block;\n  width: 7px;\n  height: 14px;\n  margin-inline-start: 3px;\n  border-radius: 2px;\n  background: var(--_link);\n  vertical-align: -2px;\n}\n.meta {\n  --_icon-size: 14px;\n  display: flex;\n  float: inline-end;\n  align-items: center;\n  gap: 3px;\n  margin-block: 6px -3px;\n  margin-inline: 10px -2px;\n  color: var(--_soft-ink);\n  font-size: 11px;\n  line-height: 16px;\n  user-select: none;\n}\n.note .meta {\n  display: inline-flex;\n  float: none;\n  margin-block: 0;\n}\n.quote,\n.file {\n  margin: 3px 0 5px;\n  border-radius: calc(var(--_radius) * 0.4);\n  background: var(--_inset);\n  font-size: 13px;\n}\n.quote {\n  display: grid;\n  width: 100%;\n  padding: 4px 10px;\n  border-inline-start: 3px solid var(--_link);\n  line-height: 18px;\n}\n.quote strong {\n  color: var(--_link);\n  font-size: 12px;\n}\n.file {\n  --_icon-size: 24px;\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  min-width: 160px;\n  padding: 8px 12px 8px 10px;\n  color: inherit;\n  text-decoration: none;\n}\n.file .icon {\n  color: var(--_link);\n}\n.file small {\n  color: var(--_soft-ink);\n}\n.file .title + .icon {\n  --_icon-size: 20px;\n}\n.attachment + .meta {\n  margin-top: 0;\n}\n.load-failure {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: space-between;\n  gap: 2px 10px;\n  margin-bottom: 5px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n}\n.picture {\n  margin: 0 -9px 5px;\n}\n.picture:first-child {\n  margin-top: -4px;\n}\n.picture:has(+ .meta) {\n  margin-bottom: -4px;\n}\n.preview,\n.screen {\n  position: relative;\n  display: block;\n  max-width: 100%;\n  overflow: clip;\n  border-radius: calc(var(--_radius) - 3px);\n  background: rgb(128 128 128 / 16%);\n}\n/* Until a picture arrives, browsers would show its name in a frame. */\nimg:not([src]) {\n  opacity: 0;\n}\n/* Both black and white lines on a transparent ground are readable on this grey. */\nimg[data-loaded] {\n  background: repeating-conic-gradient(#909090 0 25%, #8a8a8a 0 50%) 0 0 / 16px 16px;\n}\n/* A picture of unknown shape fits into its box, because a new height would move the list. */\nimg.whole {\n  width: auto;\n  max-width: 100%;\n  height: auto;\n  max-height: 100%;\n  margin: auto;\n}\n.picture + .meta {\n  position: absolute;\n  inset-inline-end: 9px;\n  bottom: 9px;\n  margin: 0;\n  padding: 1px 7px;\n  border-radius: 9px;\n  background: rgb(0 0 0 / 60%);\n  color: #fff;\n}\nprogress {\n  display: block;\n  width: 100%;\n  height: 4px;\n  margin-top: 8px;\n  overflow: clip;\n  border: 0;\n  border-radius: 2px;\n  background: var(--_inset);\n  appearance: none;\n}\n::-webkit-progress-bar {\n  background: none;\n}\n::-webkit-progress-value {\n  background: var(--_link);\n}\n::-moz-progress-bar {\n  background: var(--_link);\n}\n';
 
 // src/elements/styles/composer.css
-var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.record {\n  margin-inline: -4px;\n}\n.record:disabled {\n  opacity: 0.4;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n.picked {\n  display: flex;\n  flex-wrap: wrap;\n  gap: 2px 8px;\n}\n.full-size {\n  display: flex;\n  flex: none;\n  align-items: center;\n  gap: 6px;\n  margin-inline-start: auto;\n  padding: 7px 6px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.full-size::after {\n  content: "";\n  width: 32px;\n  height: 18px;\n  border-radius: 9px;\n  background: radial-gradient(circle, var(--_surface) 6.5px, transparent 7.5px) left / 18px no-repeat var(--_muted);\n  forced-color-adjust: none;\n}\n.full-size[aria-checked="true"]::after {\n  background-color: var(--_accent);\n  background-position: right;\n}\n.consent {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: end;\n  gap: 6px 8px;\n  padding: 8px 12px;\n  border-radius: calc(var(--_radius) * 0.75);\n  background: var(--_danger-bg);\n  font-size: 13px;\n}\n.consent:focus {\n  outline: 2px solid var(--_danger);\n}\n.consent div {\n  display: flex;\n  gap: 8px;\n}\n.consent p {\n  flex: 1 1 16em;\n  overflow-wrap: anywhere;\n}\n/* Most checks end before this shows. */\n.checking {\n  overflow: hidden;\n  color: var(--_muted);\n  font-size: 13px;\n  animation: appear 0.3s step-end;\n}\n.composer .problem {\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  overflow-wrap: anywhere;\n}\n\n.recorder {\n  --_icon-size: 20px;\n  display: flex;\n  align-items: center;\n  gap: 8px;\n  padding: 4px;\n  padding-inline-start: 12px;\n  border-radius: calc(var(--_radius) * 1.5);\n  background: var(--_bubble);\n  font-variant-numeric: tabular-nums;\n}\n.recorder .state {\n  flex: 1;\n  min-width: 0;\n  color: var(--_muted);\n  font-size: 13px;\n  line-height: 1.25;\n}\n.recorder.running {\n  background: var(--_danger-bg);\n}\n.recorder.running > :is(.icon, strong) {\n  color: var(--_danger);\n}\n@keyframes pulse {\n  to {\n    opacity: 0.3;\n  }\n}\n@media (prefers-reduced-motion: no-preference) {\n  .recorder.running > .icon {\n    animation: pulse 0.8s alternate infinite;\n  }\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
+var composer_default = '/* The message field, and what stands above it. */\n.composer {\n  position: relative;\n  display: grid;\n  grid-template-columns: minmax(0, 1fr);\n  gap: 8px;\n  padding: 2px 14px 14px;\n}\n.closed:not(:empty) {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: center;\n  padding: 16px;\n  border-top: 1px solid var(--_line);\n  color: var(--_muted);\n  overflow-wrap: anywhere;\n}\n.entry {\n  display: flex;\n  align-items: end;\n  gap: 8px;\n}\n.entry .round {\n  --_icon-size: 20px;\n  width: 40px;\n  height: 40px;\n}\n.attach {\n  margin-inline: -6px -4px;\n}\n.record {\n  margin-inline: -4px;\n}\n.record:disabled {\n  opacity: 0.4;\n}\n.primary {\n  background: var(--_accent);\n  color: var(--_accent-text);\n  outline-offset: 2px;\n}\n.primary[aria-disabled="true"] {\n  background: var(--_bubble);\n  color: var(--_muted);\n}\n.field {\n  display: grid;\n  flex: 1;\n  grid-template-columns: minmax(0, 1fr);\n}\ntextarea,\n.field::after {\n  grid-area: 1 / 1;\n  box-sizing: border-box;\n  max-height: 150px;\n  padding: 8px 16px;\n  border: 1px solid var(--_line);\n  font: inherit;\n  line-height: 22px;\n  white-space: pre-wrap;\n  overflow-wrap: anywhere;\n}\n.field::after {\n  content: attr(data-text) " ";\n  overflow: hidden;\n  visibility: hidden;\n}\ntextarea {\n  border-radius: calc(var(--_radius) * 1.25);\n  background: var(--_raised);\n  color: inherit;\n  resize: none;\n}\ntextarea:focus-visible {\n  outline-width: 1.5px;\n  outline-offset: -1px;\n}\n::placeholder {\n  color: var(--_muted);\n}\n.subject,\n.files li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.subject {\n  padding-block: 6px;\n  background: var(--_accent-bg);\n  color: var(--_accent);\n}\n.files {\n  display: flex;\n  gap: 6px;\n  overflow-x: auto;\n}\n.files li {\n  flex: none;\n  gap: 6px;\n  max-width: 220px;\n  background: var(--_bubble);\n}\n.thumbnail {\n  position: relative;\n  display: grid;\n  flex: none;\n  place-items: center;\n  width: 48px;\n  height: 48px;\n  margin-block: 4px;\n  margin-inline: -8px 2px;\n  overflow: clip;\n  border-radius: calc(var(--_radius) * 0.5);\n  background: rgb(128 128 128 / 16%);\n}\n.picked {\n  display: flex;\n  flex-wrap: wrap;\n  gap: 2px 8px;\n}\n.full-size {\n  display: flex;\n  flex: none;\n  align-items: center;\n  gap: 6px;\n  margin-inline-start: auto;\n  padding: 7px 6px;\n  border-radius: calc(var(--_radius) * 0.75);\n  font-size: 13px;\n}\n.full-size::after {\n  content: "";\n  width: 32px;\n  height: 18px;\n  border-radius: 9px;\n  background: radial-gradient(circle, var(--_surface) 6.5px, transparent 7.5px) left / 18px no-repeat var(--_muted);\n  forced-color-adjust: none;\n}\n.full-size[aria-checked="true"]::after {\n  background-color: var(--_accent);\n  background-position: right;\n}\n.consent {\n  display: flex;\n  flex-wrap: wrap;\n  align-items: center;\n  justify-content: end;\n  gap: 6px 8px;\n  padding: 8px 12px;\n  border-radius: calc(var(--_radius) * 0.75);\n  background: var(--_danger-bg);\n  font-size: 13px;\n}\n.consent:focus {\n  outline: 2px solid var(--_danger);\n}\n.consent div {\n  display: flex;\n  gap: 8px;\n}\n.consent p {\n  flex: 1 1 16em;\n  overflow-wrap: anywhere;\n}\n/* Most checks end before this shows. */\n.checking {\n  overflow: hidden;\n  color: var(--_muted);\n  font-size: 13px;\n  animation: appear 0.3s step-end;\n}\n.composer .problem {\n  padding-inline: 12px 4px;\n  border-radius: calc(var(--_radius) * 0.75);\n  overflow-wrap: anywhere;\n}\n\n.recorder {\n  --_icon-size: 20px;\n  display: flex;\n  align-items: center;\n  gap: 8px;\n  padding: 4px;\n  padding-inline-start: 12px;\n  border-radius: calc(var(--_radius) * 1.5);\n  background: var(--_bubble);\n  font-variant-numeric: tabular-nums;\n}\n.recorder .state {\n  flex: 1;\n  min-width: 0;\n  color: var(--_muted);\n  font-size: 13px;\n  line-height: 1.25;\n}\n.recorder.running {\n  background: var(--_danger-bg);\n}\n.recorder.running > :is(.icon, strong) {\n  color: var(--_danger);\n}\n@keyframes pulse {\n  to {\n    opacity: 0.3;\n  }\n}\n@media (prefers-reduced-motion: no-preference) {\n  .recorder.running > .icon {\n    animation: pulse 0.8s alternate infinite;\n  }\n}\n\n/* Safari zooms in on fields with smaller letters. */\n@media (pointer: coarse) {\n  .field {\n    font-size: 16px;\n  }\n}\n';
 
 // src/elements/styles/frame.css
 var frame_default = `/* The banners, the list of chats and the header. The element's own width decides whether the panes stand side by side. */
@@ -502,7 +502,7 @@ h2 {
 var markdown_default = '/* The blocks of a text in Markdown. */\n.markdown {\n  --_rule: color-mix(in srgb, var(--_ink) 22%, transparent);\n  display: block;\n}\n:is(.markdown, .markdown blockquote) > * + * {\n  margin-top: 8px;\n}\n.markdown li {\n  list-style: inherit;\n}\n.markdown li + li,\n.markdown li > * + * {\n  margin-top: 3px;\n}\n/* The time stands beside a short text, as it does without Markdown. */\n.markdown:has(> p:only-child),\n.markdown > p:only-child {\n  display: inline;\n}\n.headline {\n  font-size: 1em;\n  font-weight: 650;\n}\n.markdown > * + .headline {\n  margin-top: 12px;\n}\n.level-1 {\n  font-size: 1.25em;\n  line-height: 1.35;\n}\n.level-2 {\n  font-size: 1.12em;\n}\n.markdown ul {\n  list-style: disc;\n}\n.markdown blockquote {\n  padding-inline-start: 10px;\n  border-inline-start: 3px solid var(--_rule);\n  color: var(--_soft-ink);\n}\n.markdown hr {\n  border: 0;\n  border-top: 1px solid var(--_rule);\n}\n.markdown code {\n  font-family: ui-monospace, SFMono-Regular, Menlo, Consolas, "Liberation Mono", monospace;\n  font-size: 0.9em;\n}\n.markdown :not(pre) > code {\n  padding: 1px 4px;\n  border-radius: 4px;\n  background: var(--_inset);\n}\n.code {\n  border-radius: calc(var(--_radius) * 0.5);\n  background: var(--_inset);\n}\n.code-bar {\n  --_icon-size: 16px;\n  display: flex;\n  align-items: center;\n  justify-content: space-between;\n  min-height: 8px;\n  padding-inline: 10px 2px;\n  color: var(--_soft-ink);\n  font-size: 12px;\n  user-select: none;\n}\n.code-bar .round {\n  width: 28px;\n  height: 28px;\n  color: inherit;\n}\n.code pre {\n  padding: 0 10px 8px;\n  overflow: auto hidden;\n  font: inherit;\n  line-height: 19px;\n  tab-size: 4;\n}\n.table {\n  overflow: auto hidden;\n}\n.table table {\n  border-collapse: collapse;\n  font-size: 13px;\n  /* A wide table scrolls, and keeps its words whole. */\n  overflow-wrap: normal;\n}\n.table :is(th, td) {\n  box-sizing: content-box;\n  padding: 3px 9px;\n  border: 1px solid var(--_rule);\n  text-align: start;\n  vertical-align: top;\n}\n.table thead {\n  background: var(--_inset);\n}\n.table th {\n  font-weight: 600;\n}\n.table .align-left {\n  text-align: left;\n}\n.table .align-center {\n  text-align: center;\n}\n.table .align-right {\n  text-align: right;\n}\n';
 
 // src/elements/styles/menu.css
-var menu_default = '/* The pop-up menu, and the suggestions for a mention. */\n.backdrop {\n  position: absolute;\n  inset: 0;\n  z-index: 2;\n}\n.menu,\n.suggestions {\n  position: absolute;\n  z-index: 4;\n  width: max-content;\n  min-width: 208px;\n  max-width: min(300px, 100% - 16px);\n  padding: 6px;\n  border: 1px solid light-dark(var(--_line), color-mix(in srgb, var(--_muted) 40%, var(--_raised)));\n  border-radius: calc(var(--_radius) * 0.85);\n  background: var(--_raised);\n  box-shadow: var(--_shadow-raised);\n}\n.menu {\n  max-height: calc(100% - 16px);\n  overflow: hidden auto;\n}\n.menu p {\n  padding: 8px 10px;\n  font-weight: 600;\n  overflow-wrap: anywhere;\n}\n.menu button,\n.suggestions li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  width: 100%;\n  padding: 8px 10px;\n  border-radius: calc(var(--_radius) * 0.5);\n  line-height: 20px;\n  cursor: pointer;\n}\n.choices {\n  display: flex;\n  flex-wrap: wrap;\n  margin-bottom: 4px;\n  padding-bottom: 4px;\n  border-bottom: 1px solid var(--_line);\n}\n.choices button {\n  flex: 1 0 auto;\n  width: auto;\n  max-width: 100%;\n  overflow-wrap: anywhere;\n  justify-content: center;\n  padding-inline: 8px;\n  font-size: 19px;\n}\n.suggestions {\n  --_avatar-size: 24px;\n  inset-inline-start: 14px;\n  bottom: calc(100% + 4px);\n}\n[aria-checked="true"],\n[aria-selected="true"] {\n  background: var(--_accent-bg);\n}\n\n@media (pointer: coarse) {\n  .backdrop {\n    background: rgb(0 0 0 / 25%);\n  }\n  .menu {\n    font-size: 15px;\n  }\n  .menu button {\n    padding-block: 12px;\n  }\n}\n';
+var menu_default = '/* The pop-up menu, and the suggestions for a mention. */\n.backdrop {\n  position: absolute;\n  inset: 0;\n  z-index: 2;\n}\n.menu,\n.suggestions {\n  position: absolute;\n  z-index: 4;\n  width: max-content;\n  min-width: 208px;\n  max-width: min(300px, 100% - 16px);\n  padding: 6px;\n  border: 1px solid light-dark(var(--_line), color-mix(in srgb, var(--_muted) 40%, var(--_raised)));\n  border-radius: calc(var(--_radius) * 0.85);\n  background: var(--_raised);\n  box-shadow: var(--_shadow-raised);\n}\n.menu {\n  max-height: calc(100% - 16px);\n  overflow: hidden auto;\n}\n.menu p {\n  padding: 8px 10px;\n  font-weight: 600;\n  overflow-wrap: anywhere;\n}\n.details p {\n  padding-top: 0;\n  color: var(--_muted);\n  font-size: 13px;\n  font-weight: 400;\n}\n.menu button,\n.suggestions li {\n  display: flex;\n  align-items: center;\n  gap: 10px;\n  width: 100%;\n  padding: 8px 10px;\n  border-radius: calc(var(--_radius) * 0.5);\n  line-height: 20px;\n  cursor: pointer;\n}\n.choices {\n  display: flex;\n  flex-wrap: wrap;\n  margin-bottom: 4px;\n  padding-bottom: 4px;\n  border-bottom: 1px solid var(--_line);\n}\n.choices button {\n  flex: 1 0 auto;\n  width: auto;\n  max-width: 100%;\n  overflow-wrap: anywhere;\n  justify-content: center;\n  padding-inline: 8px;\n  font-size: 19px;\n}\n.suggestions {\n  --_avatar-size: 24px;\n  inset-inline-start: 14px;\n  bottom: calc(100% + 4px);\n}\n[aria-checked="true"],\n[aria-selected="true"] {\n  background: var(--_accent-bg);\n}\n\n@media (pointer: coarse) {\n  .backdrop {\n    background: rgb(0 0 0 / 25%);\n  }\n  .menu {\n    font-size: 15px;\n  }\n  .menu button {\n    padding-block: 12px;\n  }\n}\n';
 
 // src/elements/styles/messages.css
 var messages_default = `/* The list of messages, and what stands around each bubble. */
@@ -1191,6 +1191,7 @@ async function loadAsScript(error) {
 // src/file-content.ts
 var IMAGE = 2;
 var FILE = 8;
+var VAGUE_TYPE = /^(application\/octet-stream|[^/]*\/\*|[^/]*)$/i;
 var TYPES_BY_SUFFIX = new Map(
   Object.entries({
     apng: "image/apng",
@@ -1218,6 +1219,13 @@ var TYPES_BY_SUFFIX = new Map(
     webm: "video/webm"
   })
 );
+function isVague(mediaType) {
+  return VAGUE_TYPE.test(mediaType);
+}
+function findMediaType({ name, type }) {
+  const suffix = /\.(\w+)$/.exec(name)?.[1] ?? "";
+  return isVague(type) && TYPES_BY_SUFFIX.get(suffix.toLowerCase()) || type;
+}
 
 // src/client/content.ts
 var TEXT = 1;
@@ -1270,16 +1278,20 @@ var LINKS_LIMIT_COUNT = 100;
 var INNER_ADDRESSES_LIMIT_COUNT = 3;
 var HOST_LIMIT_CHARS = 260;
 var SAFE_PROTOCOLS = ["http:", "https:", "mailto:"];
+var ADDRESS_START = String.raw`(?:[hH][tT][tT][pP][sS]?://|(?<![a-zA-Z\d])[wW]{3}\.)`;
 var CANDIDATE = new RegExp(
-  `https?://[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}\xB7\u30FB\u2013\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
+  `${ADDRESS_START}[!#-;=?-[\\]-_a-~\\p{L}\\p{N}\\p{M}\xB7\u30FB\u2013\\u200c]{0,${ADDRESS_LIMIT_CHARS}}`,
   "iuy"
 );
 var AUTHORITY = /:[\s/\\]*([^/\\?#]*)/;
 var LAST_CHARACTER = /[\p{L}\p{N}\p{M}\udc00-\udfff_/#=&%+~)\]-]/u;
-var NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\//i;
+var NEXT_ADDRESS = /(?<=[^!-~]|[,;|])https?:\/\/|(?<=[^!-~])www\./i;
 var CHANGE_OF_SCRIPT = new RegExp(`(?<=[a-z\\d])${UNSPACED_LETTER.source}`, "iu");
 var SIGN_OF_ADDRESS = /[/=&#_%]|[.?]\w/g;
-var ENDS_WITH_HOST_OR_EXTENSION = /^https?:\/\/[^/?#]*$|\.[a-z]{2,5}$/i;
+var ENDS_WITH_HOST_OR_EXTENSION = /^(?:https?:\/\/)?[^/?#]*$|\.[a-z]{2,5}$/i;
+var WWW = /^www\./i;
+var WWW_HOST = /^www(?:\.[\p{L}\p{N}\p{M}_-]+){2,}(?::\d+)?/iu;
+var BEFORE_INNER_WWW = new RegExp(`(?:(?!${UNSPACED_LETTER.source})[\\p{L}\\p{N}\\p{M}][_.+-]?|[@/\\\\\`])$`, "u");
 function readAddress(text, offset) {
   CANDIDATE.lastIndex = offset;
   const candidate = CANDIDATE.exec(text)?.[0] ?? "";
@@ -1288,8 +1300,20 @@ function readAddress(text, offset) {
   if (single.split("://", INNER_ADDRESSES_LIMIT_COUNT + 3).length > INNER_ADDRESSES_LIMIT_COUNT + 2) {
     return "";
   }
-  const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(single), isInSentence));
-  return address.length <= ADDRESS_LIMIT_CHARS && isUrl(address) ? address : "";
+  const whole = WWW.test(single) ? cutWwwAddress(single, text.slice(Math.max(offset - 3, 0), offset)) : single;
+  const address = trimPunctuation(cutUnspacedWords(cutAtUnpairedBracket(whole), isInSentence));
+  return address.length <= ADDRESS_LIMIT_CHARS && isUrl(addScheme(address)) ? address : "";
+}
+function addScheme(address) {
+  return WWW.test(address) ? `https://${address}` : address;
+}
+function cutWwwAddress(candidate, before) {
+  const host = WWW_HOST.exec(candidate)?.[0] ?? "";
+  const rest = candidate.slice(host.length);
+  if (BEFORE_INNER_WWW.test(before) || /^[\w.+-]*@/.test(rest)) {
+    return "";
+  }
+  return /^[/?#]/.test(rest) ? candidate : host;
 }
 function isUrl(address) {
   const host = AUTHORITY.exec(address)?.[1]?.split("@").at(-1) ?? "";
@@ -1321,16 +1345,16 @@ function trimPunctuation(address) {
 }
 function findAddresses(text) {
   const spans = [];
-  const scheme = /https?:\/\//gi;
+  const start = new RegExp(ADDRESS_START, "g");
   for (let count = 0; count < LINKS_LIMIT_COUNT; count++) {
-    const offset = scheme.exec(text)?.index;
+    const offset = start.exec(text)?.index;
     if (offset === void 0) {
       break;
     }
     const { length } = readAddress(text, offset);
     if (length > 0) {
       spans.push({ offset, length });
-      scheme.lastIndex = offset + length;
+      start.lastIndex = offset + length;
     }
   }
   return spans;
@@ -1341,7 +1365,7 @@ function checkLink(address, text) {
   if (!url || !SAFE_PROTOCOLS.includes(url.protocol) || !host || host.length > HOST_LIMIT_CHARS) {
     return void 0;
   }
-  const isEvident = [text, `mailto:${text}`].includes(address) && !url.username && !url.password;
+  const isEvident = [addScheme(text), `mailto:${text}`].includes(address) && !url.username && !url.password;
   return { href: url.href, host: isEvident ? void 0 : host };
 }
 
@@ -1520,6 +1544,12 @@ function joinWritings(first, second) {
 ` : first.text;
   return replaceSpan({ ...first, text }, { offset: text.length, length: 0 }, second);
 }
+function trimText(text) {
+  const trimmed = text.trim();
+  const lead = text.slice(0, text.indexOf(trimmed));
+  const indentation = lead.slice(lead.lastIndexOf("\n") + 1);
+  return trimmed.includes("\n") || /\t|.{4}/.test(indentation) ? indentation + trimmed : trimmed;
+}
 function toSaved({ text, picks }) {
   return { content: text, mention: toMentionField(picks) };
 }
@@ -1527,10 +1557,10 @@ function fromSaved(saved) {
   return saved ? { text: saved.content, picks: readRanges(saved.content, saved) } : BLANK;
 }
 function toContent({ text, picks }, names) {
-  const content = text.trim();
+  const content = trimText(text);
   const named = matchTypedNames(content, names);
   const isExtended = (pick) => named.some((each) => each.offset === pick.offset && each.length > pick.length);
-  const moved = movePicks(picks, text.trimStart().length - text.length);
+  const moved = movePicks(picks, content.length - text.trimEnd().length);
   const picked = moved.filter((pick) => coversName(content, pick) && !isExtended(pick));
   const typed = named.filter((each) => !picked.some((pick) => overlaps(pick, each)));
   return { type: TEXT, content, mention: toMentionField([...picked, ...typed]) };
@@ -1578,7 +1608,7 @@ function isHeldUp(client, chat) {
   return draft?.queued.some((each) => each.needsConsent) ?? false;
 }
 function isChanged({ original, writing }) {
-  const describe = ({ text, picks }) => JSON.stringify([text.trim(), picks.map((pick) => pick.uid).sort()]);
+  const describe = ({ text, picks }) => JSON.stringify([trimText(text), picks.map((pick) => pick.uid).sort()]);
   return describe(writing) !== describe(original);
 }
 var Draft = class {
@@ -2585,7 +2615,7 @@ var ADDRESS_COST_COUNT = 5;
 var REFERENCED_CHARS_PER_SIGN = 20;
 var OPEN_BRACKETS_LIMIT_COUNT = 8;
 var PENDING_LABEL_LIMIT_CHARS = 200;
-var SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|[hH][tT][tT][pP][sS]?://`, "g");
+var SIGN = new RegExp(String.raw`${ESCAPE.source}|\\\n|\`+|\*+|_+|~+|!?\[|[\]<\0]|${ADDRESS_START}`, "g");
 var AUTOLINK = /<(?:([a-z][a-z\d+.-]{1,31}:[^\s<>]*)|([\w.!#$%&'*+/=?^`{|}~-]+@[a-z\d][a-z\d.-]*))>/iy;
 function parseInlines(text, shared, isUnfinished) {
   return new InlineParser(text, shared, isUnfinished).parse();
@@ -2729,7 +2759,7 @@ var InlineParser = class {
       return void 0;
     }
     this.#position = offset + address.length;
-    return { kind: "link", address, parts: [address] };
+    return { kind: "link", address: addScheme(address), parts: [address] };
   }
 };
 function indexBackticks(text) {
@@ -2758,7 +2788,7 @@ var FORMULA_LIMIT_CHARS = 2e3;
 var MANY2 = `{0,${FORMULA_LIMIT_CHARS}}?`;
 var LINE = String.raw`(?:(?!\\[([]|\*\*)[^\n\r$\x60\0])${MANY2}`;
 var LINES = String.raw`(?<=(?:^|\n)[ \t]*..)\r?\n(?:(?!(?<!\\)\\\[|\n\r?\n)[^$\x60\0])${MANY2}`;
-var ADDRESS2 = String.raw`\]\([^\s)]*|https?://[\w#$%&+./:=?@~-]*`;
+var ADDRESS2 = String.raw`\]\([^\s)]*|${ADDRESS_START}[\w#$%&+./:=?@~-]*`;
 function createPattern(orEnd) {
   const forms = [
     // An unfinished text may end in the first half of this closer.
@@ -2957,7 +2987,7 @@ function parsePlain(text, mentions) {
   const outside = mentions.filter((mention) => !addresses.some((each) => overlaps(each, mention)));
   return replaceSpans(text, [...addresses, ...outside], (written, span) => {
     const parts = [written];
-    return "uid" in span ? { kind: "mention", uid: `${span.uid}`, parts } : { kind: "link", address: written, parts };
+    return "uid" in span ? { kind: "mention", uid: `${span.uid}`, parts } : { kind: "link", address: addScheme(written), parts };
   });
 }
 function parseText(source, isMarkdown2, isExpanded, all) {
@@ -3069,8 +3099,8 @@ function drawMatches(parts) {
 }
 
 // src/elements/context.ts
-function hasFeature({ host }, name) {
-  return host.features.split(/[\s,]+/).includes(name);
+function hasFeature({ host: { features = "" } }, name) {
+  return features.split(/[\s,]+/).includes(name);
 }
 function mayChange({ client, notices }, call) {
   const isUnknown = client.state !== "connected" && !client.supports("history");
@@ -3269,7 +3299,8 @@ function listChatActions(context, chat) {
     unpinChat: maySwitch && hasList && isPinned,
     ...findBlockActions(context, uid ?? ""),
     // A group hides the messages of blocked users, and with them the menus that could unblock them.
-    blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0
+    blockedUsers: type !== PERSON && listUnblockable(context, chat).length > 0,
+    deleteChat: maySwitch && hasFeature(context, "delete")
   };
   return select(context, possible, { chat, uid });
 }
@@ -3291,6 +3322,45 @@ function findBlockActions(context, uid) {
 }
 function select(context, possible, subject) {
   return Object.keys(possible).filter((name) => possible[name] && isAllowed(context, { name, ...subject }));
+}
+
+// src/elements/text-model/name-ranks.ts
+var RANKS = { none: 0, inside: 1, uidStart: 2, wordStarts: 3, nameStart: 4, firstWords: 5, wholeName: 6 };
+var JOINING_SIGNS = /['’.-]/g;
+function splitQuery(query) {
+  const words = splitWords(query);
+  return words.length > 0 ? words : [fold(query)];
+}
+function rankName(name, wanted) {
+  const folded = fold(name);
+  const plain = folded.replace(JOINING_SIGNS, "");
+  if (!wanted.every((each) => folded.includes(each) || plain.includes(each))) {
+    return RANKS.none;
+  }
+  const words = splitWords(name);
+  const [letters, wantedLetters] = [words.join(""), wanted.join("")];
+  if (letters === wantedLetters) {
+    return RANKS.wholeName;
+  }
+  if (letters.startsWith(wantedLetters) || folded.startsWith(wantedLetters)) {
+    return wanted.every((each, index) => each === words[index]) ? RANKS.firstWords : RANKS.nameStart;
+  }
+  return wanted.every((each) => words.some((word) => word.startsWith(each))) ? RANKS.wordStarts : RANKS.inside;
+}
+function createMentionRanker(typed) {
+  const simplify = (text) => fold(text).replaceAll("\u2019", "'");
+  const toAccented = (text) => text.normalize().toLowerCase();
+  const [query, accented, wanted] = [simplify(typed), toAccented(typed), splitQuery(typed)];
+  const matches = (name) => query.includes(" ") ? name.startsWith(query) : name.includes(query);
+  return (name, uid) => {
+    if (!typed) {
+      return RANKS.nameStart;
+    }
+    const simple = simplify(name);
+    const rank = matches(simple) || matches(simple.replace(JOINING_SIGNS, "")) ? rankName(name, wanted) : RANKS.none;
+    const bonus = rank > 0 && toAccented(name).includes(accented) ? 0.5 : 0;
+    return Math.max(rank + bonus, uid.toLowerCase().startsWith(query) ? RANKS.uidStart : RANKS.none);
+  };
 }
 
 // src/elements/panels/poller.ts
@@ -3405,8 +3475,7 @@ var NameSearch = class {
       this.#ranks = { query, byName: /* @__PURE__ */ new Map() };
     }
     const { byName } = this.#ranks;
-    const queryWords = splitWords(query);
-    const wanted = queryWords.length > 0 ? queryWords : [fold(query)];
+    const wanted = splitQuery(query);
     return (name) => {
       const rank = byName.get(name) ?? rankName(name, wanted);
       byName.set(name, rank);
@@ -3456,18 +3525,6 @@ var NameSearch = class {
     }
   }
 };
-function rankName(name, wanted) {
-  const folded = fold(name);
-  const plain = folded.replace(/['’.-]/g, "");
-  if (!wanted.every((each) => folded.includes(each) || plain.includes(each))) {
-    return 0;
-  }
-  const words = splitWords(name);
-  if (words.join("") === wanted.join("")) {
-    return 3;
-  }
-  return wanted.every((each) => words.some((word) => word.startsWith(each))) ? 2 : 1;
-}
 
 // src/elements/panels/name-list.ts
 var FIRST_COUNT = 5;
@@ -4167,6 +4224,124 @@ async function checkFile(file) {
   }
 }
 
+// src/media/bubble-size.ts
+var BUBBLE_MAX_PX = 280;
+var BUBBLE_MIN_PX = 96;
+function fitBubble({ width, height }) {
+  const scale = Math.min(1, BUBBLE_MAX_PX / Math.max(width, height));
+  const fit = (side) => Math.max(BUBBLE_MIN_PX, Math.round(side * scale));
+  return { width: fit(width), height: fit(height) };
+}
+
+// src/media/plan.ts
+var DECODING_LIMIT_PIXELS = 11e7;
+function scaleSize({ width, height }, scale) {
+  return { width: Math.max(1, Math.round(width * scale)), height: Math.max(1, Math.round(height * scale)) };
+}
+
+// src/media/drawing.ts
+var CANVAS_LIMIT_PIXELS = 4096 * 4096;
+var TEST_COLOUR = [200, 120, 40, 255];
+var TEST_TOLERANCE = 8;
+function createContext({ width, height }) {
+  return new OffscreenCanvas(width, height).getContext("2d", { willReadFrequently: true });
+}
+function isCanvasTruthful() {
+  const context = createContext({ width: 4, height: 4 });
+  context.fillStyle = `rgb(${TEST_COLOUR.slice(0, 3).join()})`;
+  context.fillRect(0, 0, 4, 4);
+  const { data } = context.getImageData(0, 0, 4, 4);
+  return data.every((value, index) => Math.abs(value - (TEST_COLOUR[index % 4] ?? 0)) <= TEST_TOLERANCE);
+}
+
+// src/media/events.ts
+function waitForEvent(target, name, timeoutMs, signal) {
+  const listeners = new AbortController();
+  const options = { signal: listeners.signal };
+  let timer;
+  return new Promise((resolve, reject) => {
+    signal?.throwIfAborted();
+    timer = setTimeout(
+      () => reject(
+        new Error(`the browser took too long to process the media file (no "${name}" event within ${timeoutMs} ms)`)
+      ),
+      timeoutMs
+    );
+    target.addEventListener(name, (event) => resolve(event), options);
+    target.addEventListener(
+      "error",
+      () => reject(
+        new Error(`the browser failed to process the media file (it fired "error" instead of the "${name}" event)`)
+      ),
+      options
+    );
+    signal?.addEventListener("abort", () => reject(signal.reason), options);
+  }).finally(() => {
+    clearTimeout(timer);
+    listeners.abort();
+  });
+}
+
+// src/elements/composer/thumbnails.ts
+var SIDE_PX = 144;
+var DECODED_SIDE_PX = 2 * SIDE_PX;
+var LOAD_LIMIT_MS = 1e4;
+var PICTURE_TYPE = /^image\/(?!svg)/i;
+var PLACEHOLDER2 = h("span.thumbnail", {}, drawIcon("picture"));
+var thumbnails = /* @__PURE__ */ new WeakMap();
+var lastTurn = Promise.resolve();
+var createdCount = 0;
+function drawThumbnail(draft, file) {
+  if (!thumbnails.has(file) && PICTURE_TYPE.test(findMediaType(file))) {
+    thumbnails.set(file, PLACEHOLDER2);
+    lastTurn = lastTurn.then(() => createThumbnail(draft, file));
+  }
+  return thumbnails.get(file);
+}
+async function createThumbnail(draft, file) {
+  if (!draft.files.some((each) => each.file === file)) {
+    thumbnails.delete(file);
+    return;
+  }
+  const copy = await shrink(file).catch(() => void 0);
+  const ref = (image) => copy && show(image, copy);
+  thumbnails.set(file, copy && h("span.thumbnail", {}, h("img", { key: createdCount++, alt: "", ref })));
+  draft.notify();
+}
+async function shrink(file) {
+  const size = await measure(file);
+  if (size.width * size.height > DECODING_LIMIT_PIXELS || !isCanvasTruthful()) {
+    return void 0;
+  }
+  const decoded = scaleSize(size, Math.min(1, DECODED_SIDE_PX / Math.min(size.width, size.height)));
+  const bitmap = await createImageBitmap(file, { resizeWidth: decoded.width });
+  const { width, height } = scaleSize(bitmap, SIDE_PX / Math.min(bitmap.width, bitmap.height));
+  const context = createContext({ width: SIDE_PX, height: SIDE_PX });
+  context.drawImage(bitmap, (SIDE_PX - width) / 2, (SIDE_PX - height) / 2, width, height);
+  bitmap.close();
+  return context.canvas.convertToBlob();
+}
+async function measure(file) {
+  const image = new Image();
+  const url = URL.createObjectURL(file);
+  try {
+    image.src = url;
+    await waitForEvent(image, "load", LOAD_LIMIT_MS, void 0);
+    return { width: image.naturalWidth, height: image.naturalHeight };
+  } finally {
+    URL.revokeObjectURL(url);
+  }
+}
+function show(image, copy) {
+  const url = URL.createObjectURL(copy);
+  image.onerror = () => URL.revokeObjectURL(url);
+  image.onload = () => {
+    URL.revokeObjectURL(url);
+    image.onerror = () => show(image, copy);
+  };
+  image.src = url;
+}
+
 // src/elements/composer/file-picker.ts
 var FILES_LIMIT_COUNT = 10;
 function listNames(files) {
@@ -4301,7 +4476,7 @@ var FilePicker = class {
     return h(
       "li",
       { class: needsConsent && "bad" },
-      drawIcon(file.type.startsWith("image/") ? "picture" : "file"),
+      drawThumbnail(this.#draft, file) ?? drawIcon(file.type.startsWith("image/") ? "picture" : "file"),
       h("span.clipped", {}, name),
       drawIconButton("close", this.#context.words.get("removeFile", { name }), {
         onclick: () => this.#remove([draftFile])
@@ -4363,6 +4538,12 @@ var ENGLISH = {
   unmute: "Unmute",
   pinChat: "Pin chat",
   unpinChat: "Unpin chat",
+  deleteChat: "Delete chat",
+  confirmDeleteChat: "Delete this chat for you?",
+  deleteRemovesMessages: "You lose its messages on all your devices, and cannot undo this. Others keep theirs. The chat returns with its next message.",
+  deleteKeepsMessages: "The chat leaves your list until its next message. Its earlier messages are kept.",
+  deleteDiscardsUnsent: "Your unsent messages in this chat are discarded.",
+  deleteWaits: "The chat will be deleted when you are back online.",
   pinned: "Pinned",
   pinnedNumber: "Pinned, {number} of {count}",
   confirmUnpin: "Unpin this message for everybody?",
@@ -4517,6 +4698,7 @@ var ENGLISH = {
   "error.blocked": "You are blocked in this chat.",
   "error.channel_banned": "A ban is in force.",
   "error.channel_not_accessible": "You are not a member of this group.",
+  "error.chat_changed": "The chat was not deleted, because new messages have arrived.",
   "error.content_epoch_conflict": "A backup was restored in the meantime. Check the message, and try again.",
   "error.daily_limit": "You have reached today's limit. Try again tomorrow.",
   "error.disbanded": "This group was disbanded.",
@@ -4590,6 +4772,12 @@ var CHINESE = {
   unmute: "\u53D6\u6D88\u514D\u6253\u6270",
   pinChat: "\u7F6E\u9876\u4F1A\u8BDD",
   unpinChat: "\u53D6\u6D88\u7F6E\u9876\u4F1A\u8BDD",
+  deleteChat: "\u5220\u9664\u4F1A\u8BDD",
+  confirmDeleteChat: "\u8981\u4E3A\u81EA\u5DF1\u5220\u9664\u8FD9\u4E2A\u4F1A\u8BDD\u5417\uFF1F",
+  deleteRemovesMessages: "\u804A\u5929\u8BB0\u5F55\u4F1A\u4ECE\u4F60\u7684\u6240\u6709\u8BBE\u5907\u4E0A\u5220\u9664\uFF0C\u4E14\u65E0\u6CD5\u6062\u590D\u3002\u5176\u4ED6\u4EBA\u7684\u8BB0\u5F55\u4E0D\u53D7\u5F71\u54CD\u3002\u6709\u65B0\u6D88\u606F\u65F6\uFF0C\u4F1A\u8BDD\u4F1A\u91CD\u65B0\u51FA\u73B0\u3002",
+  deleteKeepsMessages: "\u4F1A\u8BDD\u4F1A\u4ECE\u4F60\u7684\u5217\u8868\u4E2D\u79FB\u9664\uFF0C\u6709\u65B0\u6D88\u606F\u65F6\u91CD\u65B0\u51FA\u73B0\u3002\u804A\u5929\u8BB0\u5F55\u4ECD\u4F1A\u4FDD\u7559\u3002",
+  deleteDiscardsUnsent: "\u8FD9\u4E2A\u4F1A\u8BDD\u4E2D\u5C1A\u672A\u53D1\u51FA\u7684\u6D88\u606F\u4F1A\u88AB\u4E22\u5F03\u3002",
+  deleteWaits: "\u6062\u590D\u8FDE\u63A5\u540E\u5C06\u5220\u9664\u8FD9\u4E2A\u4F1A\u8BDD\u3002",
   pinned: "\u5DF2\u7F6E\u9876",
   pinnedNumber: "\u7F6E\u9876 {number}/{count}",
   confirmUnpin: "\u8981\u5BF9\u6240\u6709\u4EBA\u53D6\u6D88\u7F6E\u9876\u8FD9\u6761\u6D88\u606F\u5417\uFF1F",
@@ -4744,6 +4932,7 @@ var CHINESE = {
   "error.blocked": "\u4F60\u5728\u8FD9\u4E2A\u4F1A\u8BDD\u7684\u9ED1\u540D\u5355\u4E2D\u3002",
   "error.channel_banned": "\u5DF2\u88AB\u5C01\u7981\u3002",
   "error.channel_not_accessible": "\u4F60\u4E0D\u662F\u8BE5\u7FA4\u6210\u5458\u3002",
+  "error.chat_changed": "\u6536\u5230\u4E86\u65B0\u6D88\u606F\uFF0C\u56E0\u6B64\u6CA1\u6709\u5220\u9664\u4F1A\u8BDD\u3002",
   "error.content_epoch_conflict": "\u670D\u52A1\u5668\u521A\u4ECE\u5907\u4EFD\u6062\u590D\uFF0C\u8BF7\u6838\u5BF9\u6D88\u606F\u540E\u91CD\u8BD5\u3002",
   "error.daily_limit": "\u5DF2\u8FBE\u5230\u4ECA\u5929\u7684\u4E0A\u9650\uFF0C\u8BF7\u660E\u5929\u518D\u8BD5\u3002",
   "error.disbanded": "\u7FA4\u5DF2\u89E3\u6563\u3002",
@@ -5252,35 +5441,100 @@ var Recorder = class {
   }
 };
 
-// src/elements/composer/suggestions.ts
-var SHOWN_LIMIT_COUNT = 5;
+// src/elements/composer/mentionable.ts
 var RECENT_MESSAGES_COUNT = 200;
-var MEMBERS_LIFETIME_MS2 = 1e4;
-var QUERY = /(?<![\w/])@([^\s@]{0,40})$/;
-var Suggestions = class {
+var PAGE_COUNT2 = 200;
+var PAGES_LIMIT_COUNT2 = 25;
+var LIFETIME_MS = 1e4;
+var Mentionable = class {
   #context;
   #chat;
-  #members = [];
+  #members;
   #loadedAtMs = -Infinity;
-  /** The letters between the "@" and the caret of this field. */
-  #query;
-  #shown = [];
-  #index = 0;
+  #isLoading = false;
   constructor(context, chat) {
     this.#context = context;
     this.#chat = chat;
+    this.#members = new PagedList({
+      readPage: (cursor) => this.#readPage(cursor),
+      toKey: (uid) => uid,
+      pagesLimitCount: PAGES_LIMIT_COUNT2,
+      onChange: () => context.redraw()
+    });
   }
-  /** The uids that the user can mention, recent senders first, and then the others by their names. */
-  get candidates() {
-    const { client, words } = this.#context;
+  get uids() {
+    return this.#addOthers(this.#members.items);
+  }
+  /** Returns the best matches first. Of equal ones, recent senders come first, and then the others by their names. */
+  find(typed) {
+    const { words } = this.#context;
+    const rankUser = createMentionRanker(typed);
+    const ranks = new Map(this.uids.map((uid) => [uid, rankUser(words.nameMentioned(uid), uid)]));
+    const rank = (uid) => ranks.get(uid) ?? 0;
+    const members = words.sortUsers(this.#members.items.filter((uid) => rank(uid) > 0));
+    return this.#addOthers(members).filter((uid) => rank(uid) > 0).sort((a, b) => rank(b) - rank(a));
+  }
+  /** Reads the first page of the members, and further ones while the writer searches. A failure leaves the senders. */
+  async load(isSearching) {
+    const { client } = this.#context;
+    const members = this.#members;
+    if (this.#isLoading || this.#chat.type === PERSON || client.state !== "connected" || !client.supports("members")) {
+      return;
+    }
+    this.#isLoading = true;
+    let pagesCount = Math.max(Math.ceil(members.items.length / PAGE_COUNT2), 1);
+    if (performance.now() - this.#loadedAtMs > pagesCount * LIFETIME_MS) {
+      this.#loadedAtMs = performance.now();
+      await members.reload();
+    }
+    while (pagesCount < PAGES_LIMIT_COUNT2 && members.hasMore && isSearching() && await members.loadMore()) {
+      pagesCount++;
+    }
+    this.#isLoading = false;
+  }
+  async #readPage(cursor) {
+    const { uids, next } = await this.#chat.members(cursor);
+    for (const uid of uids) {
+      this.#context.client.profile(uid);
+    }
+    return { items: uids, next };
+  }
+  #addOthers(members) {
+    const { client } = this.#context;
     const chat = this.#chat;
     if (chat.type === PERSON) {
       return [chat.id];
     }
     const senders = chat.messages.slice(-RECENT_MESSAGES_COUNT).map((each) => each.fromUid);
-    const members = words.sortUsers(this.#members);
     const uids = [.../* @__PURE__ */ new Set([...senders.reverse(), ...members])].filter((uid) => uid && uid !== client.uid);
     return chat.isModerator || chat.rules.mentionAll === "members" ? [...uids, EVERYBODY] : uids;
+  }
+};
+
+// src/elements/composer/suggestions.ts
+var SHOWN_LIMIT_COUNT = 5;
+var QUERY = /(?<![\w/])@(?! )((?:[^\s@]| ){0,40})(?<! )$/;
+var Suggestions = class {
+  #context;
+  #chat;
+  #users;
+  /** The letters between the "@" and the caret of this field. */
+  #query;
+  #shown = [];
+  /** The user whom the arrow keys have highlighted. Names that arrive later must not change that. */
+  #chosenUid = "";
+  constructor(context, chat) {
+    this.#context = context;
+    this.#chat = chat;
+    this.#users = new Mentionable(context, chat);
+  }
+  /** The uids that the user can mention. */
+  get candidates() {
+    return this.#users.uids;
+  }
+  /** The position of the highlighted user. */
+  get #index() {
+    return Math.max(this.#shown.indexOf(this.#chosenUid), 0);
   }
   /** The attributes that connect the field with the drawn list for screen readers. */
   get fieldProps() {
@@ -5291,13 +5545,13 @@ var Suggestions = class {
   /** Follows the text and the caret of the field. */
   update(field) {
     const text = QUERY.exec(field.value.slice(0, field.selectionStart))?.[1];
-    if (field.value.includes("@")) {
-      void this.#loadMembers();
-    }
     if (text !== this.#query?.text) {
       this.#query = text === void 0 ? void 0 : { text, field };
-      this.#index = 0;
+      this.#chosenUid = "";
       this.#context.redraw();
+    }
+    if (field.value.includes("@")) {
+      void this.#users.load(() => Boolean(this.#query?.text) && field.isConnected);
     }
   }
   close = () => {
@@ -5314,7 +5568,7 @@ var Suggestions = class {
   }
   /** Highlights the next or the previous user. */
   move(step) {
-    this.#index = (this.#index + step + this.#shown.length) % this.#shown.length;
+    this.#chosenUid = this.#shown.at((this.#index + step) % this.#shown.length) ?? "";
     this.#context.redraw();
   }
   /** Puts a user's name in the place of the typed letters. By default it is the highlighted user. */
@@ -5331,10 +5585,11 @@ var Suggestions = class {
   }
   draw() {
     const { words } = this.#context;
-    const query = fold(this.#query?.text ?? "");
-    const matches = (uid) => fold(words.nameMentioned(uid)).includes(query) || uid.startsWith(query);
-    this.#shown = this.#query ? this.candidates.filter(matches).slice(0, SHOWN_LIMIT_COUNT) : [];
-    this.#index = this.#index < this.#shown.length ? this.#index : 0;
+    const found = this.#query ? this.#users.find(this.#query.text) : [];
+    this.#shown = found.slice(0, SHOWN_LIMIT_COUNT);
+    if (found.indexOf(this.#chosenUid) >= SHOWN_LIMIT_COUNT) {
+      this.#shown[SHOWN_LIMIT_COUNT - 1] = this.#chosenUid;
+    }
     const onmousedown = (event) => event.preventDefault();
     const props = { id: "suggestions", role: "listbox", "aria-label": words.get("mention"), onmousedown };
     return this.#shown.length > 0 && h("ul.suggestions", props, ...this.#shown.map(this.#drawOption));
@@ -5358,19 +5613,6 @@ var Suggestions = class {
   #hasNamesake(uid) {
     const { words } = this.#context;
     return this.#shown.some((other) => other !== uid && words.nameMentioned(other) === words.nameMentioned(uid));
-  }
-  async #loadMembers() {
-    const { client, redraw } = this.#context;
-    const isOld = performance.now() - this.#loadedAtMs > MEMBERS_LIFETIME_MS2;
-    if (isOld && this.#chat.type !== PERSON && client.state === "connected" && client.supports("members")) {
-      this.#loadedAtMs = performance.now();
-      const page = await this.#chat.members().catch(() => void 0);
-      this.#members = page?.uids ?? this.#members;
-      for (const uid of this.#members) {
-        client.profile(uid);
-      }
-      redraw();
-    }
   }
 };
 
@@ -5630,6 +5872,35 @@ function createBlockItems(context, uid, anchor) {
   return { block, unblock };
 }
 
+// src/elements/deletion.ts
+function createDeleteItem(context, chat, anchor) {
+  const { words, menu } = context;
+  const item = { label: words.get("deleteChat"), icon: "recall", isDangerous: true };
+  const ask = () => {
+    const effects = [
+      words.get(chat.keepsDeletedMessages ? "deleteKeepsMessages" : "deleteRemovesMessages"),
+      ...listUnsent(chat).length > 0 ? [words.get("deleteDiscardsUnsent")] : []
+    ];
+    const confirmed = { ...item, run: () => deleteChat(context, chat) };
+    menu.ask(anchor, words.get("confirmDeleteChat"), [confirmed], effects);
+  };
+  return { ...item, run: ask };
+}
+function listUnsent(chat) {
+  return chat.store.outgoing.filter((each) => each.messageSeq === 0);
+}
+function deleteChat({ client, choose, notices }, chat) {
+  for (const message of listUnsent(chat)) {
+    chat.discard(message);
+  }
+  if (choose) {
+    choose(null);
+  } else if (client.state !== "connected") {
+    notices.confirm("deleteWaits");
+  }
+  return chat.delete();
+}
+
 // src/elements/panels/member-list.ts
 var RELEASE_MS = 300;
 function drawWithPresence(avatar, isOnline) {
@@ -5759,18 +6030,10 @@ function listItems(context, chat, anchor) {
     pinChat: { label: words.get("pinChat"), icon: "pin", run: () => chat.setPinned(true) },
     unpinChat: { label: words.get("unpinChat"), icon: "pin", run: () => chat.setPinned(false) },
     blockedUsers: { label: words.get("blockedUsers"), icon: "block", run: listBlocked },
-    ...createBlockItems(context, chat.type === PERSON ? chat.id : "", anchor)
+    ...createBlockItems(context, chat.type === PERSON ? chat.id : "", anchor),
+    deleteChat: createDeleteItem(context, chat, anchor)
   };
   return listChatActions(context, chat).map((name) => items[name]);
-}
-
-// src/media/bubble-size.ts
-var BUBBLE_MAX_PX = 280;
-var BUBBLE_MIN_PX = 96;
-function fitBubble({ width, height }) {
-  const scale = Math.min(1, BUBBLE_MAX_PX / Math.max(width, height));
-  const fit = (side) => Math.max(BUBBLE_MIN_PX, Math.round(side * scale));
-  return { width: fit(width), height: fit(height) };
 }
 
 // src/elements/attachments/attachment-model.ts
@@ -6343,13 +6606,13 @@ var DOUBLE_TAP_MS = 350;
 var TAP_PX = 24;
 var WHEEL_DOUBLING_PX = 300;
 var PINCH_DOUBLING_PX = 70;
-var measure = (one, other) => Math.hypot(one.clientX - other.clientX, one.clientY - other.clientY);
+var measure2 = (one, other) => Math.hypot(one.clientX - other.clientX, one.clientY - other.clientY);
 function findPinch({ touches }) {
   const [one, other] = [touches[0], touches[1]];
   return one && other && {
     clientX: (one.clientX + other.clientX) / 2,
     clientY: (one.clientY + other.clientY) / 2,
-    spanPx: measure(one, other) || 1
+    spanPx: measure2(one, other) || 1
   };
 }
 var Zoom = class {
@@ -6440,12 +6703,12 @@ var Zoom = class {
   #onClick(event) {
     const [last, press] = [this.#lastTap, this.#press];
     this.#lastTap = this.#press = void 0;
-    if (press && measure(press, event) > TAP_PX) {
+    if (press && measure2(press, event) > TAP_PX) {
       return;
     }
     if (!event.target.closest(".sheet")) {
       this.#onTapBeside();
-    } else if (last && event.timeStamp - last.timeStamp < DOUBLE_TAP_MS && measure(last, event) < TAP_PX) {
+    } else if (last && event.timeStamp - last.timeStamp < DOUBLE_TAP_MS && measure2(last, event) < TAP_PX) {
       this.toggle(event);
     } else {
       this.#lastTap = event;
@@ -8310,9 +8573,9 @@ var Menu = class {
     this.#context.focus(".menu button");
   }
   /** Opens a menu with a question, its answers and "Cancel". */
-  ask(anchor, question, answers) {
+  ask(anchor, question, answers, details = []) {
     const cancel = { label: this.#context.words.get("cancel"), icon: "close" };
-    this.open({ anchor, label: question, isQuestion: true, items: [...answers, cancel] });
+    this.open({ anchor, label: question, isQuestion: true, details, items: [...answers, cancel] });
   }
   close() {
     if (this.#open) {
@@ -8325,16 +8588,18 @@ var Menu = class {
     if (!this.#open) {
       return [];
     }
-    const { label, isQuestion, choices = [], items } = this.#open;
+    const { label, isQuestion, details = [], choices = [], items } = this.#open;
     const ref = (element) => {
       this.#element = element;
     };
+    const description = { "aria-label": label, "aria-description": details.join(" ") || void 0 };
     return [
-      h("div.backdrop", { onclick: this.#leave, onmousedown: (event) => event.preventDefault() }),
+      h("div.backdrop", { onclick: this.#onClick(), onmousedown: (event) => event.preventDefault() }),
       h(
         "div.menu",
-        { ref, role: "menu", tabindex: -1, "aria-label": label, onkeydown: this.#onKey, onfocusout: this.#onFocusOut },
+        { ref, role: "menu", tabindex: -1, ...description, onkeydown: this.#onKey, onfocusout: this.#onFocusOut },
         isQuestion && h("p", { "aria-hidden": true }, label),
+        details.length > 0 && h("div.details", { "aria-hidden": true }, ...details.map((each) => h("p", {}, each))),
         choices.length > 0 && h("div.choices", { role: "group" }, ...choices.map(this.#drawItem)),
         ...items.map(this.#drawItem)
       )
@@ -8350,10 +8615,7 @@ var Menu = class {
     }
   }
   #drawItem = ({ label, icon = "next", isDangerous, isChecked, run }) => {
-    const onclick = () => {
-      this.#leave();
-      void this.#notices.attempt(() => run?.());
-    };
+    const onclick = this.#onClick(() => this.#notices.attempt(() => run?.()));
     return isChecked === void 0 ? h(
       "button",
       { role: "menuitem", class: isDangerous && "bad", onclick },
@@ -8361,6 +8623,15 @@ var Menu = class {
       h("span.clipped", {}, label)
     ) : h("button", { role: "menuitemradio", "aria-checked": isChecked, onclick }, label);
   };
+  /** Returns a listener that closes the menu. The double click that has opened a question does not answer it. */
+  #onClick(run) {
+    return ({ detail }) => {
+      if (!(this.#open?.isQuestion && detail > 1)) {
+        this.#leave();
+        run?.();
+      }
+    };
+  }
   #leave = () => {
     this.#open?.anchor.focus({ preventScroll: true });
     this.close();
@@ -8377,7 +8648,7 @@ var Menu = class {
       buttons.at((buttons.indexOf(event.target) + step) % buttons.length)?.focus();
     } else if (event.key === "Escape" || event.key === "Tab") {
       this.#leave();
-    } else {
+    } else if (!(event.key === "Enter" && event.repeat)) {
       return;
     }
     event.preventDefault();
@@ -8767,7 +9038,7 @@ var WukongChatElement = class extends Base {
   set markdown(scope) {
     this.setAttribute("markdown", scope ?? "");
   }
-  /** The optional parts, as far as the user's grants allow: any of "search members online media voice". By default none. */
+  /** The optional parts, as far as the grants allow: any of "search members online media voice delete". By default none. */
   get features() {
     return this.getAttribute("features") ?? "";
   }
