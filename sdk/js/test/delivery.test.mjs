@@ -356,3 +356,12 @@ chatTest("over a thousand pushed commands do not repeat when the history has the
   await world.pass();
   assert.deepEqual([count, heard], [1_010, ["bye"]]);
 });
+
+chatTest("a bot that lists only unread chats gets the messages of those beyond its number of chats", async (world) => {
+  const ids = ["a", "b", "c"];
+  for (const id of ids) {
+    world.group(id).store(id);
+  }
+  const { heard } = await world.start({ listens: true, start: "unread", unreadOnly: true, chatCount: 1 });
+  assert.deepEqual([heard.sort(), world.errors], [ids, []]);
+});

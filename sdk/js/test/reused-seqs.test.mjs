@@ -322,3 +322,25 @@ lossTest("imported messages whose ids fall are no loss", async (world, _, countW
   await chat.loadOlder();
   assert.deepEqual([chat.messages.length, heard.length, countWarnings()], [62, 2, 0]);
 });
+
+for (const isOpen of [false, true]) {
+  const title = `a push that waits for the mark leaves with its ${isOpen ? "open" : "closed"} chat`;
+  lossTest(`${title}, and does not return without its edit`, async (world, team, countWarnings) => {
+    const { chat, heard } = await startWithLost(world, team, { listens: true, isOpen });
+    const releases = ["history", "changes"].map((name) => world.hold(name));
+    world.answers.sync = () => new Promise(() => {});
+    await world.whileDisconnected();
+    const rows = ["secret", "later"].map((text) => team.post(text));
+    await world.pass(0);
+    team.isListed = false;
+    delete world.answers.sync;
+    await world.whileDisconnected();
+    assert.deepEqual([heard, textsOf(chat)], [["secret", "later"], []]);
+    world.silently(() => team.edit(rows[0], "edited"));
+    team.isListed = true;
+    world.answers = {};
+    await Promise.all(releases.map((release) => release()));
+    await world.whileDisconnected();
+    assert.deepEqual([textsOf(chat).includes("secret"), countWarnings()], [false, 0]);
+  });
+}
