@@ -58,6 +58,8 @@ test("each key has its action, by the state of the field", () => {
     [{ hasText: true }, "send - send send - - - - - -"],
     [{ hasSubject: true }, "send - send send cancel - - - - -"],
     [{ hasText: true, isTouchScreen: true }, "- - send send - - - - - -"],
+    [{ suggestion: "weak" }, `send - send send ${list}`],
+    [{ suggestion: "weak", isTouchScreen: true }, `- - send send ${list}`],
     [{ suggestion: "partial", hasSubject: true }, `pick - pick pick ${list}`],
     [{ suggestion: "complete" }, `pickAndSend - pickAndSend pickAndSend ${list}`],
     [{ suggestion: "complete", isTouchScreen: true }, `pick - pickAndSend pickAndSend ${list}`],

@@ -104,6 +104,28 @@ pageTest("mentions rank the beginnings of names before recent senders", async (p
   assert.equal(page.find("textarea").value, "hi @Bob Brown ");
 });
 
+pageTest("Enter sends letters that are only inside a word of a name as text", async (page, world, team) => {
+  const names = { u1: "Carol Chen", u2: "Bob Brown", u3: "王伟明" };
+  answerMembers(world, Object.keys(names));
+  await page.open({ options: withNames(names) });
+  for (const [text, keys, expected] of [
+    ["use @e", ["Enter"], ""],
+    ["at @ro", ["Enter"], ""],
+    ["at @ro", ["Tab"], "at @Bob Brown "],
+    ["at @ro", ["ArrowDown", "Enter"], "at @Carol Chen "],
+    ["hi @br", ["Enter"], "hi @Bob Brown "],
+    ["hi @u1", ["Enter"], "hi @Carol Chen "],
+    ["请@伟明", ["Enter"], "请@王伟明 "],
+  ]) {
+    assert.notDeepEqual(await suggest(page, text), [], text);
+    for (const key of keys) {
+      await page.press(key);
+    }
+    assert.equal(page.find("textarea").value, expected, text);
+  }
+  assert.deepEqual([team.rows.length, page.read(".words"), page.read(".mention")], [2, ["use @e", "at @ro"], []]);
+});
+
 pageTest("a mention searches further pages of members once it has a letter, up to a limit", async (page, world) => {
   const uids = Array.from({ length: 5_200 }, (_, index) => `u${index}`);
   answerMembers(world, uids);

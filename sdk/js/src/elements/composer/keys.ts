@@ -2,8 +2,11 @@
 import { isForInputMethod, type KeyPress } from "../controls.js";
 
 export interface FieldState {
-  /** The list of mentions is open. "complete": the user has typed the whole name that it highlights. */
-  readonly suggestion: "partial" | "complete" | undefined;
+  /**
+   * The list of mentions is open. "complete": the user has typed the whole name that it highlights. "weak": the letters
+   * may be ordinary text, so Enter doesn't pick.
+   */
+  readonly suggestion: "weak" | "partial" | "complete" | undefined;
   /** The field is for a reply or an edit. */
   readonly hasSubject: boolean;
   readonly hasText: boolean;
@@ -36,7 +39,7 @@ export function decideKey(press: KeyPress, field: FieldState): KeyAction | undef
   }
   // A phone's keyboard has no Shift+Enter, so there Enter breaks the line.
   const sends = key === "Enter" && (!field.isTouchScreen || ctrlKey || metaKey);
-  if (field.suggestion) {
+  if (field.suggestion && !(field.suggestion === "weak" && key === "Enter")) {
     return sends && field.suggestion === "complete" ? "pickAndSend" : SUGGESTION_ACTIONS.get(key);
   }
   if (sends) {

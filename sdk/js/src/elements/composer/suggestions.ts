@@ -4,6 +4,7 @@ import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { type Child, h, type Props, type VNode } from "../dom.js";
 import { EVERYBODY } from "../text-model/mentions.js";
+import { isWeakMention } from "../text-model/name-ranks.js";
 import { getDraft } from "./draft.js";
 import type { FieldState } from "./keys.js";
 import { Mentionable } from "./mentionable.js";
@@ -70,6 +71,9 @@ export class Suggestions {
       return undefined;
     }
     const name = this.#context.words.nameMentioned(uid);
+    if (uid !== this.#chosenUid && isWeakMention(this.#query.text, name, uid)) {
+      return "weak";
+    }
     // Of two users with one name, the writer must see which one Enter has picked.
     return this.#query.text.toLowerCase() === name.toLowerCase() && !this.#hasNamesake(uid) ? "complete" : "partial";
   }

@@ -1,4 +1,5 @@
 /** How well a name matches the letters that a user has typed. A higher rank is better, and 0 is no match. */
+import { UNSPACED_LETTER } from "./characters.js";
 import { fold, splitWords } from "./matching.js";
 
 const RANKS = { none: 0, inside: 1, uidStart: 2, wordStarts: 3, nameStart: 4, firstWords: 5, wholeName: 6 };
@@ -51,4 +52,9 @@ export function createMentionRanker(typed: string): (name: string, uid: string) 
     const bonus = rank > 0 && toAccented(name).includes(accented) ? 0.5 : 0;
     return Math.max(rank + bonus, uid.toLowerCase().startsWith(query) ? RANKS.uidStart : RANKS.none);
   };
+}
+
+/** Whether the text after an "@" is only inside a word of the name. In a script without spaces, a word may begin there. */
+export function isWeakMention(typed: string, name: string, uid: string): boolean {
+  return !UNSPACED_LETTER.test(typed) && createMentionRanker(typed)(name, uid) < RANKS.uidStart;
 }
