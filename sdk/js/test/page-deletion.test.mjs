@@ -47,7 +47,8 @@ pageTest(
       /^Delete this chat for you\? You lose its messages .* next message\. Delete chat/,
     );
     assert.equal(await page.press("Enter", { repeat: true }), true);
-    await page.fire(page.focused, "click", { detail: 2 });
+    assert.deepEqual(page.read(".clipped", page.focused), ["Cancel"]);
+    await page.fire(page.find(".menu .bad"), "click", { detail: 2 });
     await page.click("Cancel");
     assert.deepEqual([listDeletions(page), page.focusedLabel], [[], "Chat actions"]);
     await deleteChat(page);

@@ -87,6 +87,8 @@ async def test_a_deleted_chat_returns_with_only_its_next_message_and_others_keep
         await ann.get_by_role("menuitem", name="Delete chat").press("Enter")
         await expect(ann.get_by_role("menu", name="Delete this chat for you?")).to_be_in_viewport(ratio=1)
         await site.check_accessibility()
+        await expect(ann.get_by_role("menuitem", name="Cancel")).to_be_focused()
+        await ann.page.keyboard.press("ArrowUp")
         await ann.page.keyboard.press("Enter")
         await expect(ann.get_by_text("No chats yet")).to_be_visible()
         await expect(other_device.get_by_text("No chats yet")).to_be_visible()

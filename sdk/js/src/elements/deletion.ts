@@ -14,6 +14,8 @@ export function createDeleteItem(context: Context, chat: Chat, anchor: HTMLEleme
     ];
     const confirmed = { ...item, run: () => deleteChat(context, chat) };
     menu.ask(anchor, words.get("confirmDeleteChat"), [confirmed], effects);
+    // "Cancel" gets the focus, so that a second Enter deletes nothing.
+    context.focus(".menu button:last-child");
   };
   return { ...item, run: ask };
 }
