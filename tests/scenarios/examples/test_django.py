@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -82,8 +83,9 @@ async def test_the_pages_have_a_badge_notices_a_back_button_and_a_logout(port: i
         page, site = visit.page, f"http://127.0.0.1:{port}"
         inbox, badge, field = page.locator("wukong-inbox"), page.locator("#unread"), page.locator("textarea")
 
-        async def send_as_bob(group: str, text: str) -> None:
-            await admin.send_message(group, ChannelType.GROUP, text_payload(text), from_uid="user-2")
+        async def send_as_bob(group: str, text: str) -> int:
+            sent = await admin.send_message(group, ChannelType.GROUP, text_payload(text), from_uid="user-2")
+            return sent.message_id
 
         await page.context.grant_permissions(["notifications"])
         await page.context.add_init_script(RECORD_NOTICES)
@@ -122,6 +124,16 @@ async def test_the_pages_have_a_badge_notices_a_back_button_and_a_logout(port: i
         await expect(page).to_have_url(f"{site}/chat/")
         await page.go_back()
         await expect(page).to_have_title("Projects")
+
+        # A notice closes when its message changes, although the chat stays unread.
+        await send_as_bob("project-2", "unread")
+        await expect(badge).to_have_text("1")
+        edit = partial(admin.edit_message, payload=text_payload("new"))
+        for text, change in [("recalled", admin.recall_message), ("edited", edit)]:
+            message_id = await send_as_bob("project-2", text)
+            await page.wait_for_function("(text) => notices.at(-1)?.body.endsWith(text)", arg=text)
+            await change("user-2", "project-2", ChannelType.GROUP, message_id)
+            await page.wait_for_function("notices.at(-1).isClosed")
 
         assert any("user-1" in key for key in await page.evaluate(LIST_SAVED_KEYS))
         await page.get_by_role("button", name="Log out").click()

@@ -5,15 +5,17 @@ export function showNotices({ client, profiles, chatUrl, button }) {
 
   const notices = new Map()
   const getName = async (id, type) => (await profiles([id], type))[id]?.name ?? id
+  const replaces = (update, message) => update.messageId === message.messageId && update.version > message.version
 
-  client.on('message', async ({ channelId, channelType, fromUid, text }) => {
+  client.on('message', async (message) => {
+    const { channelId, channelType, fromUid, text } = message
     const chat = client.chat(channelId, channelType)
     const isWatched = document.hasFocus() && document.querySelector('wukong-inbox')?.chat === chat
     if (Notification.permission !== 'granted' || fromUid === client.uid || chat.isMuted || isWatched) return
 
     const title = await getName(channelId, channelType)
     const sender = channelType === 1 ? '' : `${await getName(fromUid, 1)}: `
-    if (!chat.unread) return // the user has read it in the meantime
+    if (!chat.unread || chat.messages.some((each) => replaces(each, message))) return // read or changed in the meantime
     const hash = `#${new URLSearchParams({ chat: channelId, type: channelType })}`
     // A notice replaces the previous one with the same tag, including one from another tab.
     const notice = new Notification(title, { body: sender + (text || 'New message'), tag: hash })
@@ -21,16 +23,17 @@ export function showNotices({ client, profiles, chatUrl, button }) {
       window.focus()
       location.assign(chatUrl + hash)
     }
-    notices.set(chat, notice)
+    notices.set(chat, { notice, message })
   })
 
   function closeNotices(isOutdated) {
-    for (const [chat, notice] of notices) {
-      if (!isOutdated(chat)) continue
+    for (const [chat, { notice, message }] of notices) {
+      if (!isOutdated(chat, message)) continue
       notice.close()
       notices.delete(chat)
     }
   }
   client.subscribe(() => closeNotices((chat) => !chat.unread))
+  client.on('update', (update) => closeNotices((chat, message) => replaces(update, message)))
   addEventListener('pagehide', () => closeNotices(() => true)) // a click on them would no longer work
 }
