@@ -3362,6 +3362,9 @@ function createMentionRanker(typed) {
     return Math.max(rank + bonus, uid.toLowerCase().startsWith(query) ? RANKS.uidStart : RANKS.none);
   };
 }
+function isWeakMention(typed, name, uid) {
+  return !UNSPACED_LETTER.test(typed) && createMentionRanker(typed)(name, uid) < RANKS.uidStart;
+}
 
 // src/elements/panels/poller.ts
 var GAP_MS = 1e3;
@@ -4503,7 +4506,7 @@ function decideKey(press, field) {
     return void 0;
   }
   const sends = key === "Enter" && (!field.isTouchScreen || ctrlKey || metaKey);
-  if (field.suggestion) {
+  if (field.suggestion && !(field.suggestion === "weak" && key === "Enter")) {
     return sends && field.suggestion === "complete" ? "pickAndSend" : SUGGESTION_ACTIONS.get(key);
   }
   if (sends) {
@@ -5564,6 +5567,9 @@ var Suggestions = class {
       return void 0;
     }
     const name = this.#context.words.nameMentioned(uid);
+    if (uid !== this.#chosenUid && isWeakMention(this.#query.text, name, uid)) {
+      return "weak";
+    }
     return this.#query.text.toLowerCase() === name.toLowerCase() && !this.#hasNamesake(uid) ? "complete" : "partial";
   }
   /** Highlights the next or the previous user. */
@@ -5883,6 +5889,7 @@ function createDeleteItem(context, chat, anchor) {
     ];
     const confirmed = { ...item, run: () => deleteChat(context, chat) };
     menu.ask(anchor, words.get("confirmDeleteChat"), [confirmed], effects);
+    context.focus(".menu button:last-child");
   };
   return { ...item, run: ask };
 }
