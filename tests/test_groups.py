@@ -106,3 +106,9 @@ def test_waits(waiting): time.sleep(0.2)
     output = run_pytest(clone, "--suite=short", "-p", "xdist.plugin", "-n", "2")
     seconds = {name: float(time) for time, name in re.findall(r"([\d.]+) s  (\S+)", output)}
     assert seconds["tests/new/test_waiting.py"] >= 0.6 and seconds["quick"] >= 0.6
+
+
+def test_a_run_in_several_processes_names_a_failed_test_before_its_summary(clone: Path) -> None:
+    (clone / "tests/new/test_failing.py").write_text("def test_failing(): assert False")
+    with pytest.raises(AssertionError, match=r"(?s)\nFailed: tests/new/test_failing.py::test_failing\n.* FAILURES "):
+        run_pytest(clone, "-p", "xdist.plugin", "-n", "1", "tests/new/test_failing.py")

@@ -1,5 +1,7 @@
 """Pytest plugin of `scripts/test`: prints the files and the groups of tests that took the most time.
 
+It also names each failed test at once, because pytest does so only at the end, which may be an hour later.
+
 The times include setup and teardown. Tests run in several processes, so the sum exceeds the duration of the run.
 """
 
@@ -17,6 +19,9 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     _seconds_by_file[report.nodeid.partition("::")[0]] += report.duration
     if group := dict(report.user_properties).get("group"):
         _seconds_by_group[str(group)] += report.duration
+    # A report has a node in the main process, if one of the other processes has made it.
+    if report.failed and hasattr(report, "node"):
+        report.node.config.pluginmanager.getplugin("terminalreporter").write_line(f"\nFailed: {report.nodeid}")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
