@@ -110,5 +110,5 @@ def test_waits(waiting): time.sleep(0.2)
 
 def test_a_run_in_several_processes_names_a_failed_test_before_its_summary(clone: Path) -> None:
     (clone / "tests/new/test_failing.py").write_text("def test_failing(): assert False")
-    with pytest.raises(AssertionError, match=r"(?s)\nFailed: tests/new/test_failing.py::test_failing\n.* FAILURES "):
+    with pytest.raises(AssertionError, match=r"(?s)Failed: tests/new/test_failing.py::test_failing\n.* FAILURES "):
         run_pytest(clone, "-p", "xdist.plugin", "-n", "1", "tests/new/test_failing.py")

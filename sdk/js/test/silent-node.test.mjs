@@ -138,13 +138,13 @@ timedTest("after a slow login, no other node is tried until a ping has shown tha
   await server.open();
   await clock.pass(1_000);
   await server.answerLast({ result: { reasonCode: 1 } });
-  for (const [probeMs, pongMs] of [
+  for (const [probeAfterMs, pongMs] of [
     [3_000, 4_000],
     [3_000, 999],
     [2_000, 0],
   ]) {
     ask("send");
-    assert.equal(await clock.untilChange(() => server.received("ping").length), probeMs);
+    assert.equal(await clock.untilChange(() => server.received("ping").length), probeAfterMs);
     await clock.pass(pongMs);
     await server.answerLast();
   }
