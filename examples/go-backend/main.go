@@ -57,7 +57,12 @@ func run(ctx context.Context) error {
 
 // signLoginToken returns a token with which the user's app can connect for an hour.
 func signLoginToken(uid, secret string) (string, error) {
-	claims := jwt.RegisteredClaims{Subject: uid, ExpiresAt: jwt.NewNumericDate(time.Now().Add(time.Hour))}
+	now := time.Now()
+	claims := jwt.RegisteredClaims{
+		Subject:   uid,
+		IssuedAt:  jwt.NewNumericDate(now),
+		ExpiresAt: jwt.NewNumericDate(now.Add(time.Hour)),
+	}
 	return jwt.NewWithClaims(jwt.SigningMethodHS256, claims).SignedString([]byte(secret))
 }
 

@@ -20,9 +20,10 @@ from wukong.channel.commands import (
     encode_entry,
     encode_pack,
 )
+from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.rows import encode
+from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 
@@ -79,15 +80,25 @@ CHAPTERS = (
     "golden_v14_admission.json",
     "golden_v14_reminders.json",
     "golden_v14_keys.json",
+    "golden_v15_revocations.json",
 )
 
 
-_REPLACE = commands.ReplaceFileSecret(bytes(range(64, 96)))
-_END, _END_OTHER = (commands.EndDownloadKeys(bytes([number]) * 16) for number in (1, 2))
+_FORMAT_15 = commands.PutCopy(COPY_SETTINGS, 576460752303423518, [], encode(Settings(format=15)))
+_REVOKE = commands.RevokeTokens("ann", 1_700_000_500)
+_REMOVE = commands.UpdateSystemUids(commands.OP_REMOVE, ["a", "b"], True)
+_LOGINS = [
+    commands.OpenSession("ann", number, 0, f"phone {number}", b"", True, 2, issued_s)
+    for number, issued_s in enumerate((None, 0, 1_700_000_499, 1_700_000_500), 1)
+]
 
 NEW: list[list[Command]] = [
-    [_END, _END_OTHER, _END],
-    [commands.SetFileAccess(b""), _REPLACE, commands.ReplaceFileSecret(b""), commands.SetFileAccess(bytes(32))],
+    [commands.SetToken("ann", 1, bytes(32), 0), commands.UpdateSystemUids(commands.OP_SET, ["a", "c"], True)],
+    [commands.UpdateSystemUids(commands.OP_ADD, ["b"]), _REVOKE, _REMOVE, *_LOGINS],
+    [_FORMAT_15],
+    [_REVOKE, _REMOVE, *_LOGINS],
+    [commands.RevokeTokens("bob", cutoff_s) for cutoff_s in (1_000, 939)],
+    [commands.RevokeTokens("cat", cutoff_s) for cutoff_s in (1_000, 940)],
 ]
 
 

@@ -19,11 +19,14 @@ _ADDED_COMMANDS = {
     "EraseFiles ExpireFiles DeleteFile DropFiles ClaimFileStore",
     13: "SetFileAccess AddUnreadEvents",
     14: "AdmitNode RecordDuplicateNode StartReminder FinishReminder SuspendReminders EndDownloadKeys ReplaceFileSecret",
+    15: "RevokeTokens",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 
 
 def is_too_new(model: ModelState, command: commands.Command) -> bool:
+    if isinstance(command, commands.UpdateSystemUids) and command.from_datasource and command.op == commands.OP_REMOVE:
+        return model.settings.format < 15
     restored = command.messages if isinstance(command, commands.RestoreMessages | commands.UndeleteMessages) else []
     if any(each.flags & FROM_BOT for each in restored):
         return model.settings.format < 12

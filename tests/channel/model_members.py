@@ -497,9 +497,11 @@ class Members(Calls):
         return Reply(version=self._copy("", COPY_SETTINGS, [], msgspec.msgpack.encode(settings)))
 
     def _on_UpdateSystemUids(self, command: commands.UpdateSystemUids) -> Reply:
-        if command.from_datasource:
+        if command.op == SET:
             self.datasource_uids = sorted(set(command.uids), key=command.uids.index)
-        for uid in command.uids if not command.from_datasource else ():
+        for uid in command.uids:
+            if command.op == REMOVE and command.from_datasource and uid in self.datasource_uids:
+                self.datasource_uids.remove(uid)
             if command.op == REMOVE and uid in self.added_uids:
                 self.added_uids.remove(uid)
             if command.op == ADD and uid not in self.added_uids:

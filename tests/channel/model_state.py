@@ -407,6 +407,7 @@ class ModelState:
         # Consecutive bot messages, and the time of the last one.
         self.consecutive_bot_messages: dict[ChannelId, tuple[int, int]] = {}
         self.tokens: dict[tuple[str, int], tuple[bytes, int]] = {}
+        self.token_cutoffs: dict[str, int] = {}
         # Replaced hashes with their end. They count only while the device has a token.
         self.earlier_tokens: dict[tuple[str, int], list[tuple[bytes, int]]] = {}
         self.devices: list[Device] = []

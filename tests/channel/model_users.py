@@ -29,6 +29,7 @@ from tests.channel.model_state import (
     _place,
 )
 from wukong.channel import commands
+from wukong.channel.messages.deletion.erasure_records import erasure_digest
 from wukong.channel.commands import BAN_USER, MUTE_USER
 from wukong.channel.copies import COPY_USER
 from wukong.channel.integrations import dead_letters, webhooks
@@ -217,6 +218,18 @@ class Users(Reminders):
         self._add_status_event(entries)
         return Reply(message_seq=left)
 
+    def _on_RevokeTokens(self, command: commands.RevokeTokens) -> Reply:
+        uid, earlier_s = command.uid, self.token_cutoffs.get(command.uid, 0)
+        is_wrong = earlier_s - command.cutoff_s > 60
+        self.token_cutoffs[uid] = command.cutoff_s if is_wrong else max(earlier_s, command.cutoff_s)
+        self.key_endings.append(erasure_digest(uid))
+        self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
+        entries, devices = self._report_ended_sessions(uid), self.sessions_of(uid)
+        for device in devices[: presence.QUIT_SESSIONS]:
+            self._end(device, True, "tokens revoked", 0, entries)
+        self._add_status_event(entries)
+        return Reply(message_seq=len(devices[presence.QUIT_SESSIONS :]))
+
     def _on_OpenSession(self, command: commands.OpenSession) -> Reply:
         visitor = self.settings.visitors_on and command.uid.endswith(self.settings.visitors_suffix)
         level = command.level if command.trusted and self.settings.format >= 3 else SLAVE
@@ -226,6 +239,8 @@ class Users(Reminders):
             valid = [token, *(each for each, end_ms in earlier if self.now_ms < end_ms)]
             if not token or command.token_hash not in valid:
                 return Reply(AUTH_FAIL)
+        if command.issued_s is not None and command.issued_s < self.token_cutoffs.get(command.uid, 0):
+            return Reply(AUTH_FAIL)
         if self._is_restricted(command.uid, BAN_USER):
             return Reply(BAN)
         flag, session = command.device_flag, command.session
@@ -280,7 +295,7 @@ class Users(Reminders):
         return None if self.sessions_of(uid) else (max(seen), max(ended))
 
     def _add_ended_effect(self, device: Device, kicked: bool, text: str, close_ms: int) -> None:
-        reason = KICK if kicked else 0
+        reason = KICK if kicked and text != "tokens revoked" else 0
         where = (device.uid, device.node, device.incarnation, device.session)
         self._effects.append(("ended", *where, kicked, reason, text, close_ms))
 

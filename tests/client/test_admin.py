@@ -90,6 +90,7 @@ CHANGES: list[tuple[str, Any, Call]] = [
         lambda admin: admin.set_token("u", "t", device_flag=1, device_level=1),
     ),
     ("/user/device_quit", {"uid": "u", "device_flag": -1}, lambda admin: admin.device_quit("u")),
+    ("/user/revoke_tokens", {"uid": "u"}, lambda admin: admin.revoke_tokens("u")),
     ("/user/systemuids_add", {"uids": ["a"]}, lambda admin: admin.add_system_uids(["a"])),
     ("/user/systemuids_remove", {"uids": ["a"]}, lambda admin: admin.remove_system_uids(["a"])),
     ("/conn/kick", {"uid": "u", "conn_id": 3, "node_id": 0}, lambda admin: admin.kick_connection("u", 3)),

@@ -23,6 +23,7 @@ def test_a_token_lasts_an_hour_and_lets_several_tabs_be_online() -> None:
     grant = verify(sign_token(SECRET, "小明"))
     assert grant.level == DeviceLevel.SHARED
     assert before_s <= grant.expires_s - CLOCK_SKEW_S - 3_600 <= time.time() + 1
+    assert int(before_s) <= grant.issued_s <= time.time()
 
 
 def test_a_token_can_be_limited_to_a_kind_of_device_and_an_audience() -> None:

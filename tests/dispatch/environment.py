@@ -38,6 +38,7 @@ class FakeGateway:
         self.acks: list[Sendack] = []
         self.login_answers: dict[int, int] = {}
         self.call_answers: dict[str, Any] = {}
+        self.disconnected: list[int] = []
         self.backlog = 0
         self.waiting: list[Callable[[], None]] = []
 
@@ -69,7 +70,8 @@ class FakeGateway:
 
     def end_session(self, session: int, *, reason: int, text: str, close_after_ms: int) -> None: ...
 
-    def disconnect(self, session: int) -> None: ...
+    def disconnect(self, session: int) -> None:
+        self.disconnected.append(session)
 
 
 def record_acks(deliveries: DeliveryHistory, what: Callable[[AckBuffer, int, int, int], None], *mark: int) -> None:

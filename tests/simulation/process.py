@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from tests.simulation import checking
+from tests.simulation.clients import TOKEN_SECRET
 from tests.simulation.cold_counts import count_restarts
 from tests.simulation.cold_store import ColdStore
 from tests.simulation.gateway import SimPool
@@ -14,6 +15,7 @@ from tests.support.memory_store import MemoryStore
 from wukong.api.admin.connections import LocalConnections
 from wukong.api.use_cases import UseCases
 from wukong.cluster.cluster_clock import ClusterClock
+from wukong.config.token_keys import load_token_keys
 from wukong.dispatch.audience import Audience
 from wukong.dispatch.dispatcher import Dispatcher
 from wukong.dispatch.session_registry import SessionRegistry
@@ -84,6 +86,7 @@ class Process:
             manager_uid="____manager",
             pre_send_hooks=hooks,
         )
+        self.sessions.token_keys, _ = load_token_keys([TOKEN_SECRET], [])
         overview = LocalConnections(
             node_id=self.node_id, registry=self.registry, gateway=self.gateway, clock=self.clock
         )

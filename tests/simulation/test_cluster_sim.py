@@ -101,6 +101,15 @@ def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     assert result.counts["acknowledged"] > 100
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("seed", "nodes", "workers"), [(1, 3, 0), (2, 3, 1), (3, 1, 0)])
+def test_no_session_with_an_old_token_outlasts_a_revocation(seed: int, nodes: int, workers: int) -> None:
+    result = run_seed(OFFSET + seed, nodes, workers=workers, revoking=True)
+    print(result)
+    assert result.violations == []
+    assert all(result.counts[each] for each in ("revocation", "phone accepted", "phone refused", "acknowledged"))
+
+
 def run_until_all_happened(wanted: Sequence[str], run: Callable[[int], Result], first_seeds=()) -> None:
     """Run one seed after another, without a violation, until each of the wanted events has been counted.
 

@@ -34,7 +34,7 @@ def sign_token(
     device_flag: int | None = None,
     audience: str | None = None,
 ) -> str:
-    """Return a JWT with which a user logs in. It stays valid until it expires, also after a logout.
+    """Return a JWT with which a user logs in. It stays valid until it expires or is revoked, also after a logout.
 
     No request is made, so any number of processes can sign tokens. Raises ValueError if the token could never log in.
 
@@ -53,8 +53,9 @@ def sign_token(
     check_uid(uid)
     if not 0 < lifetime_s < math.inf:
         raise ValueError("lifetime_s must be a positive number of seconds")
-    expiry_s = math.ceil(time.time() + lifetime_s)
-    claims = {"sub": uid, "exp": expiry_s, "aud": audience, "device_level": device_level, "device_flag": device_flag}
+    now_s = time.time()
+    times = {"iat": int(now_s), "exp": math.ceil(now_s + lifetime_s)}
+    claims = {"sub": uid, **times, "aud": audience, "device_level": device_level, "device_flag": device_flag}
     parts = ({"alg": "HS256", "typ": "JWT"}, {name: value for name, value in claims.items() if value is not None})
     text = ".".join(_to_base64(json.dumps(part, ensure_ascii=False).encode()) for part in parts)
     token = f"{text}.{_to_base64(hmac.digest(secret.encode(), text.encode(), 'sha256'))}"

@@ -11,7 +11,9 @@ from django.contrib.auth.models import User
 
 from wukong.client import AdminClient, ApiError, ChannelType
 
-TIMEOUT_S = 5
+from .models import Deletion
+
+TIMEOUT_S = 5  # A revocation takes up to three seconds.
 ROUNDS_LIMIT_COUNT = 100
 BANNED_BY = "django"
 State = TypeVar("State")
@@ -35,7 +37,17 @@ def sync_project(project_id: int) -> bool:
 
 def sync_user(user_id: int) -> bool:
     """Ban a user who is dismissed or deleted, and lift that ban when they are active again."""
-    return sync(to_uid(user_id), User.objects.filter(pk=user_id, is_active=True).exists, set_access)
+    is_active = User.objects.filter(pk=user_id, is_active=True).exists
+    return sync(to_uid(user_id), is_active, set_access) and revoke_old_tokens(user_id)
+
+
+def revoke_old_tokens(user_id: int) -> bool:
+    """Lock out the devices that have logged in with an earlier password. Django has already ended their sessions."""
+    pending = list(Deletion.objects.filter(kind="tokens", object_id=user_id).values_list("pk", flat=True))
+    if pending and not sync(to_uid(user_id), lambda: None, lambda admin, uid, _: admin.revoke_tokens(uid)):
+        return False
+    Deletion.objects.filter(pk__in=pending).delete()
+    return True
 
 
 def sync(name: str, read: Callable[[], State], write: Callable[[AdminClient, str, State], Awaitable[None]]) -> bool:

@@ -11,7 +11,7 @@ class Project(models.Model):
 
 
 class Deletion(models.Model):
-    """Records a deleted project or user, so that `sync_chat` can repair a deletion that Wukong has missed."""
+    """Records a deleted project or user, or outdated tokens, so that `sync_chat` can repair what Wukong has missed."""
 
-    kind = models.CharField(max_length=10)  # "project" or "user"
+    kind = models.CharField(max_length=10)  # "project", "user" or "tokens"
     object_id = models.BigIntegerField()

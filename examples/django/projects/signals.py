@@ -5,7 +5,7 @@ from functools import partial
 
 from django.contrib.auth.models import User
 from django.db import transaction
-from django.db.models.signals import m2m_changed, post_delete, post_save, pre_delete
+from django.db.models.signals import m2m_changed, post_delete, post_save, pre_delete, pre_save
 from django.dispatch import receiver
 
 from .chat import sync_project, sync_user
@@ -43,10 +43,16 @@ def on_project_deleted(instance: Project, **kwargs: object) -> None:
     sync_projects_on_commit([instance.pk])
 
 
+@receiver(pre_save, sender=User)
+def on_user_saving(instance: User, **kwargs: object) -> None:
+    if User.objects.filter(pk=instance.pk).exclude(password=instance.password).exists():
+        Deletion.objects.create(kind="tokens", object_id=instance.pk)
+
+
 @receiver([post_save, pre_delete], sender=User)
 def on_user_changed(instance: User, update_fields: frozenset[str] | None = None, **kwargs: object) -> None:
     # Every login saves `last_login`, and must not wait for Wukong.
-    if update_fields is None or "is_active" in update_fields:
+    if update_fields is None or update_fields & {"is_active", "password"}:
         transaction.on_commit(partial(sync_user, instance.pk))
         sync_projects_of_user_on_commit(instance)
 

@@ -40,11 +40,11 @@ def read_members(wukong: AdminClient, project_id: int) -> set[int]:
     return {int(uid.removeprefix("user-")) for uid in asyncio.run(wukong.subscribers(to_group(project_id)))}
 
 
-def can_log_in(user_id: int) -> bool:
+def can_log_in(user_id: int, token: str = "") -> bool:
     async def log_in() -> bool:
         uid = to_uid(user_id)
         try:
-            async with connect(settings.WUKONG_WS, uid, token=sign_token(settings.WUKONG_TOKEN_SECRET, uid)):
+            async with connect(settings.WUKONG_WS, uid, token=token or sign_token(settings.WUKONG_TOKEN_SECRET, uid)):
                 return True
         except LoginRefused:
             return False
@@ -130,6 +130,22 @@ def test_a_deleted_user_has_no_access(wukong: AdminClient, project: Project, ann
     User.objects.filter(pk=ben.pk).delete()
     assert not can_log_in(ben.pk)
     assert read_members(wukong, project.pk) == {ann.pk}
+
+
+def test_a_new_password_ends_the_old_tokens_even_after_an_outage(wukong: AdminClient, ann: User, ben: User) -> None:
+    tokens = {user.pk: sign_token(settings.WUKONG_TOKEN_SECRET, to_uid(user.pk)) for user in (ann, ben)}
+    ann.save()
+    with outage():
+        ben.set_password("a new password")
+        ben.save()
+    assert [can_log_in(*each) for each in tokens.items()] == [True, True]
+
+    ann.set_password("a new password")
+    ann.save(update_fields=["password"])
+    assert [can_log_in(*each) for each in tokens.items()] == [False, True]
+    call_command("sync_chat")
+    assert [can_log_in(*each) for each in tokens.items()] == [False, False]
+    assert [can_log_in(user_id) for user_id in tokens] == [True, True]
 
 
 def test_a_sync_keeps_the_ban_of_a_moderator(wukong: AdminClient, ann: User) -> None:

@@ -13,6 +13,7 @@ REMOVALS = {
     "/channel/whitelist_remove_all": GROUP,
     "/channel/subscriber_remove": GROUP | {"subscribers": ["b"]},
     "/user/device_quit": {"uid": "b", "device_flag": -1},
+    "/user/revoke_tokens": {"uid": "b"},
     "/user/erase": {"uid": "a"},
     "/retention/set": GROUP | {"count": 1},
     "/retention/run": {},

@@ -6,12 +6,13 @@ from typing import Any
 import pytest
 
 from tests.api.calls import OK, Api
-from tests.support.stack import Stack
+from tests.support.stack import InProcessLog, Stack
 from wukong.api.http.route import HINT_HEADER
+from wukong.api.users.users import UidsBody
 from wukong.channel.commands import OpenSession, UpdateSystemUids
 from wukong.channel.permissions import is_system
 from wukong.channel.schema.effects import SessionEnded
-from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.formats import DATASOURCE_REMOVAL_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings
 from wukong.channel.users.presence import hash_token
@@ -193,6 +194,25 @@ async def test_accounts_of_a_former_data_source_can_be_removed_and_forgotten(api
     await api.post("/user/forget", {"uid": "c"})
     state = api.stack.use_cases.slots.local_state("g")
     assert [uid for uid in ("a", "b", "c", "kept") if is_system(state, uid)] == ["kept"]
+
+
+async def test_removals_of_a_data_sources_accounts_through_two_nodes_all_hold() -> None:
+    log = InProcessLog(leader=1)
+    stacks = [await Stack(node_id=node, log=log).start(Settings(format=NEWEST_FORMAT)) for node in (1, 2)]
+    await stacks[0].use_cases.users.set_datasource_system_uids(["a", "b", "kept"])
+    await asyncio.gather(
+        *(each.use_cases.users.remove_system_uids(UidsBody([uid])) for each, uid in zip(stacks, "ab", strict=True))
+    )
+    state = await stacks[0].use_cases.slots.read("g")
+    assert [uid for uid in ("a", "b", "kept") if is_system(state, uid)] == ["kept"]
+
+
+async def test_accounts_of_a_data_source_can_be_removed_before_the_upgrade_is_complete() -> None:
+    async with Api(await Stack().start(Settings(format=DATASOURCE_REMOVAL_FORMAT - 1))) as api:
+        await api.stack.use_cases.users.set_datasource_system_uids(["a", "b", "kept"])
+        await asyncio.gather(*(api.post("/user/systemuids_remove", {"uids": [uid]}) for uid in "ab"))
+        state = api.stack.use_cases.slots.local_state("g")
+        assert [uid for uid in ("a", "b", "kept") if is_system(state, uid)] == ["kept"]
 
 
 async def test_accounts_of_a_former_data_source_can_be_forgotten_concurrently(api: Api) -> None:

@@ -79,6 +79,7 @@ def test_the_plan_names_what_the_operator_has_to_repeat(site: Site, tmp_path: Pa
         site.post("/user/ban", uid=uid)
     site.post("/user/unban", uid="pardoned")
     site.post("/user/device_quit", uid="eve", device_flag=-1)
+    site.post("/user/revoke_tokens", uid="fay")
     last = site.do("backup", site.backups)
 
     plan = site.do("restore", site.first["path"], "--dry-run")["plan"]
@@ -90,6 +91,7 @@ def test_the_plan_names_what_the_operator_has_to_repeat(site: Site, tmp_path: Pa
         ("forgotten", "dan", None),
         ("ban", "troll\x1b[2J", None),
         ("logout", "eve", None),
+        ("revocation", "fay", None),
     }
     ((from_ms, to_ms),) = (each.values() for each in plan["uncovered"])
     assert plan["newest_entry_ms"] <= site.first["at_ms"] < from_ms <= last["at_ms"] and to_ms is None
@@ -98,6 +100,7 @@ def test_the_plan_names_what_the_operator_has_to_repeat(site: Site, tmp_path: Pa
     text = site.run(*command, "--dry-run")[1]
     assert "erased the messages of user bob in group lunch" in text and "1 further erasure" in text
     assert "user ann in all channels: group lunch" in text and text.count("logged out") == 1
+    assert "revoked the tokens of user fay" in text
     assert "\x1b" not in text and not (tmp_path / "data").exists()
     assert site.run(*command)[1].startswith(text)
     assert site.do("restore", site.backups, "--dry-run")["plan"]["later_changes"] == []

@@ -116,6 +116,7 @@ ACTIONS: dict[str, Callable[[Person], Awaitable[None]]] = {
     "`/user/ban`": lambda p: post(p, "/user/ban"),
     "`/channel/info` with `ban`": lambda p: set_flags(p, "/channel/info", ban=1),
     "Logout from all devices": lambda p: post(p, "/user/device_quit", device_flag=-1),
+    "`/user/revoke_tokens`": lambda p: post(p, "/user/revoke_tokens"),
     "`/user/forget`": lambda p: post(p, "/user/forget"),
     "`/user/erase`": lambda p: post(p, "/user/erase"),
     "New stored token at level 0 or 2": lambda p: post(p, "/user/token", token="new", device_flag=WEB, device_level=2),
@@ -136,9 +137,9 @@ async def test_an_action_ends_the_access_that_the_manual_says(person: Person, ac
     ("heading", "at_first", "without_ban"),
     [
         ("An employee leaves", "`/user/ban`", "Logout from all devices"),
-        ("A password changes", "Logout from all devices", "Logout from all devices"),
-        ("A phone is lost, or a token was copied", "`/user/ban`", "Logout from all devices"),
-        ("An account is deleted", "`/user/ban`", "`/user/erase`"),
+        ("A password changes", "`/user/revoke_tokens`", "`/user/revoke_tokens`"),
+        ("A phone is lost, or a token was copied", "`/user/revoke_tokens`", "`/user/revoke_tokens`"),
+        ("If you can't revoke tokens yet", "`/user/ban`", "Logout from all devices"),
     ],
 )
 async def test_a_procedure_ends_access_and_stored_tokens_and_links_do_not_return(
@@ -149,6 +150,12 @@ async def test_a_procedure_ends_access_and_stored_tokens_and_links_do_not_return
     assert await person.remaining_access() == TABLE[at_first]
     await post(person, "/user/unban")
     assert await person.remaining_access() == TABLE[without_ban]
+
+
+async def test_no_token_creates_a_deleted_account_again(person: Person) -> None:
+    [block] = blocks_under("An account is deleted")
+    await run_commands(person, block)
+    assert await person.remaining_access() == TABLE["`/user/erase`"] | {"Signed token": "No"}
 
 
 @pytest.mark.parametrize("path", ["/channel/info", "/channel"])

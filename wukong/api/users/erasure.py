@@ -104,7 +104,7 @@ class UserErasure:
         """Erase a user's messages, files and reactions, and forget the user.
 
         Repeat the request until `cursor` is empty. Using backendToken requires the setting `wukong.backendMayErase`.
-        A signed token stays valid until it expires, so ban the user first.
+        A signed token stays valid, so request /user/revoke_tokens first.
         """
         if self._tokens.has_backend_token(request) and not self._tokens.backend_may_erase:
             raise RequestRefused(CLOSED, status=403, error_code="erasure_off")

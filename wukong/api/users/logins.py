@@ -37,7 +37,7 @@ class LoginShape(msgspec.Struct, kw_only=True):
     ended_ms: Annotated[int, "When the session ended, in unix ms; 0: still open, or refused"] = 0
     refused: Annotated[bool, "Whether the login was rejected"] = False
     why: Annotated[str, "Why the login was rejected, or how the session ended, as in /message/explain"] = ""
-    text: Annotated[str, "Text that was sent to the client when the connection ended"] = ""
+    text: Annotated[str, "Why the session was kicked, as in the text of its DISCONNECT, if it got one"] = ""
 
 
 class LoginsShape(msgspec.Struct):

@@ -16,7 +16,7 @@ from wukong.api.http.route import OK, Ok, SoftStatus, get, ok_with_hint, post
 from wukong.channel.commands import OP_ADD, OP_REMOVE, OP_SET, QuitDevices, SetToken, UpdateSystemUids
 from wukong.channel.copies import datasource_uids, system_uids
 from wukong.channel.permissions import SUCCESS
-from wukong.channel.schema.formats import LIVE_ROOMS_FORMAT
+from wukong.channel.schema.formats import DATASOURCE_REMOVAL_FORMAT, LIVE_ROOMS_FORMAT
 from wukong.channel.schema.ids import has_reserved_characters
 from wukong.channel.users.presence import EARLIER_TOKENS_COUNT, hash_token, last_session_end, sessions_of
 from wukong.limits import KIB, MIB, SECOND_MS
@@ -79,7 +79,7 @@ class Users:
     def __init__(self, slots: Slots) -> None:
         self._slots = slots
         self._datasource_lock = asyncio.Lock()
-        """That list can only be replaced as a whole, so concurrent removals would undo each other."""
+        """Before format 15, that list can only be replaced as a whole, so concurrent removals would undo each other."""
 
     # -- devices --
 
@@ -108,7 +108,7 @@ class Users:
     async def quit_devices(self, body: QuitBody) -> web.Response:
         """Log a user's device out and delete its stored token.
 
-        A signed token stays valid until it expires, unless you ban the user.
+        A signed token stays valid. To end that too, use /user/revoke_tokens.
         """
         require(body.uid, _UID_EMPTY)
         flags = list(range(MAX_DEVICE_FLAG + 1)) if body.device_flag == ALL_DEVICES else [body.device_flag or 0]
@@ -174,16 +174,22 @@ class Users:
         If a data source still lists an account, it becomes a system account again at the next refresh.
         """
         removed = await distinct_uids(body.uids)
-        if removed:
+        if not removed:
+            return OK
+        await self._slots.catch_up_slot(_SYSTEM_SLOT)
+        # The data source's last list stays in force when the data source is gone, so the accounts must leave it too.
+        from_both = self._slots.settings.format >= DATASOURCE_REMOVAL_FORMAT
+        if not from_both:
             await self._remove_datasource_uids(set(removed))
-            if _total_bytes(removed) > SYSTEM_UIDS_BYTES:
-                removed = sorted(set(await self.system_uids() or []).intersection(removed))
-            # Ordinary users are proposed too: an earlier request to add or remove them may still be on its way.
-            await self._slots.execute_in_slot(_SYSTEM_SLOT, UpdateSystemUids(OP_REMOVE, removed))
+        if _total_bytes(removed) > SYSTEM_UIDS_BYTES:
+            state = self._slots.local_slot_state(_SYSTEM_SLOT)
+            removed = sorted({*system_uids(state), *datasource_uids(state)}.intersection(removed))
+        # Ordinary users are proposed too: an earlier request to add or remove them may still be on its way.
+        await self._slots.execute_in_slot(_SYSTEM_SLOT, UpdateSystemUids(OP_REMOVE, removed, from_both))
         return OK
 
     async def _remove_datasource_uids(self, uids: set[str]) -> None:
-        """Remove accounts from the data source's last list, which stays in force when the data source is gone."""
+        """Remove accounts from the data source's last list before format 15, by replacing it."""
         async with self._datasource_lock:
             await self._slots.catch_up_slot(_SYSTEM_SLOT)
             listed = datasource_uids(self._slots.local_slot_state(_SYSTEM_SLOT))

@@ -7,7 +7,7 @@ from wukong.channel.schema.ids import ChannelId
 
 Kind = Literal[
     "erasure", "erased_message", "deleted_file", "forgotten", "private_files", "file_secret",
-    "ban", "mute", "moderator_mute", "send_ban", "logout", "token", "system_account",
+    "ban", "revocation", "mute", "moderator_mute", "send_ban", "logout", "token", "system_account",
     "disbanded", "removed_member", "rejoined_member", "expired_member", "replaced_members", "removed_moderator",
     "denied", "replaced_denylist", "disallowed", "replaced_allowlist", "extended_allowlist",
     "rule", "slow_mode", "chat_data", "retention_policy", "bot", "plugin", "settings",

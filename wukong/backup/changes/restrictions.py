@@ -216,6 +216,8 @@ class Restrictions:
             case commands.QuitDevices(uid, device_flags):
                 # The route takes one flag, or all of them.
                 self._switch(Change("logout", uid, number=device_flags[0] if len(device_flags) == 1 else -1))
+            case commands.RevokeTokens(uid):
+                self._switch(Change("revocation", uid))
             case commands.RestrictUser(uid, kind, is_on, until_ms):
                 self._switch(Change("ban" if kind == commands.BAN_USER else "mute", uid), is_on, until_ms)
             case commands.MuteInChannel(channel, uid, is_on, until_ms):

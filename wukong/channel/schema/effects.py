@@ -180,6 +180,11 @@ class SessionEnded(msgspec.Struct, frozen=True, gc=False):
     close_after_ms: int = 0
     """Delay before the socket is closed."""
 
+    @property
+    def closes_socket(self) -> bool:
+        """False if the session has ended because its socket was closed."""
+        return bool(self.close_after_ms) or self.kicked
+
 
 class IncarnationEnded(msgspec.Struct, frozen=True, gc=False):
     """Effect: the cluster declared a node dead. If that node is still running, it disconnects its clients and rejoins.

@@ -4,7 +4,7 @@ A rule applies in a slot if `state.settings.format` is at least its constant. Th
 """
 
 FIRST_FORMAT = 1
-NEWEST_FORMAT = 14
+NEWEST_FORMAT = 15
 """The newest format that this program supports. New clusters begin with it."""
 FINAL_FORMAT = 14
 """The newest format whose meaning no longer changes. Existing clusters switch to a later one only if an operator
@@ -237,3 +237,10 @@ Forgotten users get none. Commands 105 to 107."""
 KEY_GENERATIONS_FORMAT = 14
 """A user's download keys can be ended, and the secret of all keys replaced. Nodes issue keys with a generation and the
 content epoch. Commands 110 and 111."""
+
+# -- 15: version 0.15 --
+
+REVOCATION_FORMAT = 15
+"""A user's signed tokens can be revoked, and a login says when its token was signed. Command 112."""
+DATASOURCE_REMOVAL_FORMAT = 15
+"""UpdateSystemUids can remove single accounts of the datasource."""

@@ -21,6 +21,7 @@ _DESCRIPTIONS: Final[dict[Kind, tuple[int, str]]] = {
     "private_files": (_GRAVE, "made the files private; any URL works again on a node without `access: members`"),
     "file_secret": (_GRAVE, "replaced the secret of the download keys, with `wukong files replace-secret`"),
     "ban": (_GRAVE, "banned {who}"),
+    "revocation": (_GRAVE, "revoked the tokens of {who}"),
     "system_account": (_USUAL, "removed {who} from the system accounts"),
     "settings": (_USUAL, "changed the cluster's settings"),
     "disbanded": (_USUAL, "disbanded or deleted {who}"),

@@ -16,6 +16,7 @@ const CHANGE_NAMES = {
   "/tmpchannel/subscriber_set": "Temporary channel members set",
   "/user/systemuids": "System accounts changed",
   "/user/device_quit": "Devices logged out",
+  "/user/revoke_tokens": "Tokens revoked",
   "/user/ban": "User banned",
   "/user/unban": "Ban lifted",
   "/user/mute": "User muted",

@@ -125,16 +125,26 @@ function User({ uid, query, isAdmin }) {
   const quit = () =>
     openDialog({
       title: t("Log out every device of {uid}?", { uid }),
-      text: t("Their connections are closed, and their stored tokens are revoked. A token that your backend signed works until it expires, unless you ban the user."),
+      text: t("Their connections are closed, and their stored tokens are revoked. Tokens that your backend signed keep working until they expire or you revoke them."),
       confirm: t("Log out"),
       danger: true,
       action: () => post("/user/device_quit", { uid, device_flag: -1 }),
+      changed,
+    });
+  const revoke = () =>
+    openDialog({
+      title: t("Revoke all tokens of {uid}?", { uid }),
+      text: t("This ends their tokens, sessions and file links. Devices that get a new token reconnect, and so do visitors who need none. Your backend must sign the claim iat first, as the SDKs do since version 0.15, or the user is locked out."),
+      confirm: t("Revoke tokens"),
+      danger: true,
+      action: () => post("/user/revoke_tokens", { uid }),
       changed,
     });
   return html`
     ${isUnknown && html`<${Notice} tone="warn">${t("{uid} has no devices, sessions or conversations. Check the uid, which is case-sensitive.", { uid })}<//>`}
     <${Card} title=${t("Sessions of {uid}", { uid })} flush extra=${html`
       ${isAdmin && html`<button class="danger" onClick=${quit}>${t("Log out every device")}</button>
+        <button class="danger" onClick=${revoke}>${t("Revoke tokens")}</button>
         <button class="danger" onClick=${() => askRestrict("mute", uid, changed)}>${t("Mute")}</button>
         <button class="danger" onClick=${() => askRestrict("ban", uid, changed)}>${t("Ban")}</button>`}`}>
       <${Sessions} data=${sessions} empty=${t("Not connected now.")} isAdmin=${isAdmin} changed=${changed} />

@@ -5,7 +5,7 @@ from projects.models import Deletion, Project
 
 
 class Command(BaseCommand):
-    help = "Repair Wukong's members and bans after an outage. The exit status is 0 only if everything is synced."
+    help = "Repair Wukong's members, bans and tokens after an outage. The exit status is 0 only if all are synced."
 
     def handle(self, **options: object) -> str:
         results = []

@@ -42,8 +42,12 @@ public final class Main {
 
   /** Returns a token with which the user's app can connect for an hour. */
   private static String signLoginToken(String uid, String secret) {
-    Instant expiry = Instant.now().plus(Duration.ofHours(1));
-    return JWT.create().withSubject(uid).withExpiresAt(expiry).sign(Algorithm.HMAC256(secret));
+    Instant now = Instant.now();
+    return JWT.create()
+        .withSubject(uid)
+        .withIssuedAt(now)
+        .withExpiresAt(now.plus(Duration.ofHours(1)))
+        .sign(Algorithm.HMAC256(secret));
   }
 
   private static HttpServer startWebhook(String secret) throws IOException {

@@ -1,0 +1,195 @@
+"""/user/revoke_tokens on one node in memory, whose clock runs only while a request waits."""
+
+import asyncio
+import logging
+from collections.abc import AsyncIterator
+from types import SimpleNamespace
+from typing import Any
+
+import jwt
+import pytest
+
+from tests.api.calls import Api
+from tests.dispatch.environment import SessionStack
+from tests.support.clock import START_MS, FakeClock
+from wukong.api.http.route import HINT_HEADER
+from wukong.api.users import revocations
+from wukong.channel.commands import OpenSession, RevokeTokens
+from wukong.channel.permissions import AUTH_FAIL
+from wukong.channel.schema.formats import NEWEST_FORMAT, REVOCATION_FORMAT
+from wukong.channel.schema.rows import Settings
+from wukong.channel.users import presence
+from wukong.config.token_keys import load_token_keys
+from wukong.dispatch.login import LoginRefused
+
+SECRET = "a secret of the back end and of the server"
+START_S = START_MS // 1000
+
+
+class Site(Api):
+    stack: SessionStack
+
+    @property
+    def now_s(self) -> float:
+        return self.stack.clock.ms / 1000
+
+    def sign(self, uid: str = "ann", **claims: Any) -> str:
+        claims = {"sub": uid, "exp": START_S + 10**6, "iat": int(self.now_s), **claims}
+        return jwt.encode({name: value for name, value in claims.items() if value is not None}, SECRET)
+
+    async def logs_in(self, token: str, uid: str = "ann") -> bool:
+        try:
+            await self.stack.log_in(uid, token)
+        except LoginRefused as refused:
+            assert refused.reason == AUTH_FAIL
+            return False
+        return True
+
+    async def revoke(self, uid: str = "ann") -> str:
+        """Returns the hint."""
+        response = await self.client.post("/user/revoke_tokens", json={"uid": uid})
+        assert response.status == 200, await response.text()
+        return response.headers.get(HINT_HEADER, "")
+
+
+@pytest.fixture
+async def site(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
+    settings = {"token_auth_on": True, "visitors_on": True, "format": NEWEST_FORMAT, **getattr(request, "param", {})}
+    stack = await SessionStack(clock=FakeClock()).start(Settings(**settings))
+    stack.sessions.token_keys, _ = load_token_keys([SECRET], [])
+
+    async def sleep(seconds: float) -> None:
+        stack.clock.advance(seconds)
+
+    monkeypatch.setattr(revocations, "asyncio", SimpleNamespace(sleep=sleep))
+    async with Site(stack) as made:
+        yield made
+
+
+async def test_a_revocation_ends_the_tokens_and_sessions_of_only_that_user(site: Site) -> None:
+    await site.post("/user/token", {"uid": "ann", "token": "first", "keep_earlier": 1})
+    await site.post("/user/token", {"uid": "ann", "token": "second", "keep_earlier": 1})
+    tokens = ["first", "second", site.sign()]
+    sessions = [await site.stack.log_in("ann", token) for token in tokens]
+    await site.stack.log_in("bob", site.sign("bob"))
+
+    assert await site.revoke() == ""
+    assert site.stack.gateway.disconnected == sessions
+    assert [each["uid"] for each in await site.post("/user/onlinestatus", ["ann", "bob"])] == ["bob"]
+    assert [await site.logs_in(token) for token in tokens] == [False] * 3
+    assert await site.logs_in(site.sign("bob", iat=None), "bob")
+    assert await site.logs_in(site.sign())
+    await site.post("/user/token", {"uid": "ann", "token": "third"})
+    assert await site.logs_in("third")
+
+
+@pytest.mark.parametrize("fraction_s", [0, 0.001, 0.5, 0.999])
+@pytest.mark.parametrize("to_claim", [int, float])
+async def test_the_signers_clock_may_differ_by_a_second(site: Site, fraction_s: float, to_claim: type) -> None:
+    site.stack.clock.advance(fraction_s)
+    began_s = site.now_s
+    await site.revoke()
+    assert site.now_s - began_s <= 3
+    assert not await site.logs_in(site.sign(iat=to_claim(began_s + 1)))
+    assert await site.logs_in(site.sign(iat=to_claim(site.now_s - 1)))
+
+
+@pytest.mark.parametrize(
+    ("issued", "why"),
+    [
+        (START_S, "this token was signed earlier"),
+        (START_S + 34, "`iat` claim is in the future"),
+        *((each, "`iat` claim is missing or is not a time") for each in (None, "now", True, -1, START_MS + 5_000)),
+    ],
+)
+async def test_only_a_revoked_user_needs_a_valid_time_of_signing(
+    site: Site, caplog: pytest.LogCaptureFixture, issued: object, why: str
+) -> None:
+    caplog.set_level(logging.INFO)
+    token = site.sign(iat=issued)
+    assert await site.logs_in(token)
+    await site.revoke()
+    assert not await site.logs_in(token)
+    assert "tokens were revoked at" in caplog.text and why in caplog.text
+    assert await site.logs_in(site.sign(iat=START_S + 33))
+
+
+async def test_apply_refuses_a_login_that_a_lagging_node_has_accepted(site: Site) -> None:
+    await site.revoke()
+    reply = await site.stack.execute("ann", OpenSession("ann", 1, 0, "phone", b"", True, 1, START_S))
+    assert reply.reason == AUTH_FAIL
+
+
+async def test_the_sessions_stay_until_new_tokens_are_valid(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    is_waiting, may_continue = asyncio.Event(), asyncio.Event()
+
+    async def sleep(seconds: float) -> None:
+        is_waiting.set()
+        await may_continue.wait()
+
+    monkeypatch.setattr(revocations, "asyncio", SimpleNamespace(sleep=sleep))
+    request = asyncio.create_task(site.revoke())
+    await is_waiting.wait()
+    session = await site.stack.log_in("ann", site.sign())
+    assert site.stack.gateway.disconnected == []
+    may_continue.set()
+    await request
+    assert site.stack.gateway.disconnected == [session]
+
+
+async def test_more_sessions_than_one_command_ends_are_all_ended(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(presence, "QUIT_SESSIONS", 2)
+    sessions = [await site.stack.log_in("ann", site.sign()) for _ in range(5)]
+    await site.revoke()
+    assert site.stack.gateway.disconnected == sessions
+
+
+async def test_a_revocation_outlasts_the_erasure_of_its_user_without_their_uid(site: Site) -> None:
+    token = site.sign("ann-lee")
+    await site.revoke("ann-lee")
+    await site.post("/user/forget", {"uid": "ann-lee"})
+    assert not [key for key, _ in site.stack.node.state_of("ann-lee").view.scan(b"") if b"ann-lee" in key]
+    assert not await site.logs_in(token, "ann-lee")
+
+
+async def test_a_later_cutoff_is_kept_and_the_hint_says_so(site: Site) -> None:
+    await site.stack.execute("ann", RevokeTokens("ann", START_S + 20))
+    assert "next 18 s" in await site.revoke()
+    assert [await site.logs_in(site.sign(iat=START_S + later_s)) for later_s in (19, 20)] == [False, True]
+
+
+async def test_a_cutoff_from_a_wrong_clock_holds_until_the_remedy_that_the_log_names(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    caplog.set_level(logging.INFO)
+    await site.stack.execute("ann", RevokeTokens("ann", START_S + 86_400))
+    old = site.sign()
+    assert not await site.logs_in(old)
+    assert "request /user/revoke_tokens again" in caplog.text
+    assert await site.revoke() == ""
+    assert "has replaced one that was 86398 s later" in caplog.text
+    assert [await site.logs_in(token) for token in (old, site.sign())] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("site", "uid", "hint"),
+    [({}, "guest___vstr", "visitor"), ({}, "____manager", "managerToken"), ({"token_auth_on": False}, "ann", "AuthOn")],
+    indirect=["site"],
+)
+async def test_the_hint_says_if_the_user_needs_no_token(site: Site, uid: str, hint: str) -> None:
+    assert hint in await site.revoke(uid)
+    assert await site.logs_in("", uid)
+
+
+@pytest.mark.parametrize("site", [{"format": REVOCATION_FORMAT - 1}], indirect=True)
+async def test_before_the_upgrade_the_request_is_refused_at_once_and_ends_nothing(site: Site) -> None:
+    await site.stack.log_in("ann", site.sign())
+    response = await site.client.post("/user/revoke_tokens", json={"uid": "ann"})
+    assert (response.status, site.now_s) == (503, START_S)
+    assert "wukong cluster upgrade" in await response.text()
+    assert site.stack.gateway.disconnected == []
+
+
+@pytest.mark.parametrize("uid", ["", "ann@example.com"])
+async def test_a_uid_that_cannot_log_in_is_refused(site: Site, uid: str) -> None:
+    assert "uid must not be empty or contain" in await site.refused("/user/revoke_tokens", {"uid": uid})

@@ -1,0 +1,80 @@
+"""The route that revokes a user's tokens. See docs/design/state.md, "Revoked tokens"."""
+
+import asyncio
+import logging
+from typing import Annotated, Final
+
+import msgspec
+from aiohttp import web
+
+from wukong.api.data.slots import Slots, check_uid
+from wukong.api.http.fields import Required
+from wukong.api.http.route import Ok, ok_with_hint, post
+from wukong.channel.commands import RevokeTokens
+from wukong.channel.schema.formats import REVOCATION_FORMAT
+from wukong.channel.users.token_cutoffs import WRONG_CLOCK_S, token_cutoff
+from wukong.limits import SECOND_MS
+from wukong.util.printable import printable
+
+log = logging.getLogger(__name__)
+
+_SIGNER_SKEW_S: Final = 1
+"""A revocation is exact if the signer's clock is at most this far ahead or behind."""
+_WAIT_LIMIT_S: Final = 2 * _SIGNER_SKEW_S + 1
+"""Matters only if the clock is set back during a request."""
+
+
+class RevokeBody(msgspec.Struct):
+    uid: Annotated[str, Required("uid of the user whose tokens are revoked")] = ""
+
+
+class Revocations:
+    def __init__(self, slots: Slots) -> None:
+        self._slots = slots
+
+    @post(
+        "/user/revoke_tokens",
+        example={"uid": "alice"},
+        answers=(Ok,),
+        coded_errors=(503,),
+        in_console=True,
+        for_admins=True,
+    )
+    async def revoke_tokens(self, body: RevokeBody) -> web.Response:
+        """End a user's signed and stored tokens, sessions and download keys.
+
+        From then on, the user's signed tokens need the claim `iat`. Devices that get a new token reconnect by
+        themselves. The request waits for up to three seconds, so allow at least five.
+        """
+        uid = check_uid(body.uid)
+        # The claim `iat` has whole seconds, so the tokens that exist now are those before this one.
+        cutoff_s = self._slots.now_ms // SECOND_MS + _SIGNER_SKEW_S + 1
+        earlier_s = token_cutoff(await self._slots.read_in_format(uid, REVOCATION_FORMAT), uid)
+        # Waiting comes first, because the user's other devices must get valid tokens as soon as their sessions end.
+        left_s = cutoff_s + _SIGNER_SKEW_S - self._slots.now_ms / SECOND_MS
+        await self._slots.guard.wait_for_cluster(asyncio.sleep(min(left_s, _WAIT_LIMIT_S)))
+        await self._slots.execute_until_done(uid, RevokeTokens(uid, cutoff_s))
+        ahead_s = earlier_s - cutoff_s
+        if ahead_s > WRONG_CLOCK_S:
+            log.warning(
+                "the revocation of the tokens of %s has replaced one that was %d s later; if this node's clock is "
+                "behind, correct it and revoke the tokens again",
+                printable(uid),
+                ahead_s,
+            )
+        return ok_with_hint(self._find_hint(uid, ahead_s))
+
+    def _find_hint(self, uid: str, ahead_s: int) -> str:
+        """Say why the user can still log in without a new token, or cannot log in with one yet."""
+        settings = self._slots.settings
+        if not settings.token_auth_on:
+            return "The user needs no token to log in, because the cluster's setting `tokenAuthOn` is off."
+        if settings.visitors_on and uid.endswith(settings.visitors_suffix):
+            return "This user is a visitor, and needs no token to log in. To prevent that, use /user/ban."
+        if uid == settings.manager_uid:
+            return "The manager account needs no such token. To end its access, change the `managerToken`."
+        if 0 < ahead_s <= WRONG_CLOCK_S:
+            return (
+                f"An earlier revocation also covers the tokens of the next {ahead_s} s. Check the clocks of the nodes."
+            )
+        return ""
