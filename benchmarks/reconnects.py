@@ -1,6 +1,7 @@
-"""How fast Python clients with `calls` catch up, and what that costs the server and other users.
+"""How fast clients with `calls` catch up, and what that costs the server and other users.
 
     python -m benchmarks.reconnects move receive --against COMMIT
+    python -m benchmarks.reconnects move --javascript bots --against COMMIT
     python -m benchmarks.reconnects loop --workers 2 --front
 
 move:     A front stops, and its clients move to the node at once. Each has missed a message in five groups. Until all
@@ -10,7 +11,7 @@ loop:     One user repeats a small `history` call as fast as the rate limit allo
           server processes after the user's burst, without what they use when idle.
 backlog:  The time that one client needs after a reconnect, if thousands of users have written to it meanwhile.
 
-Each measurement has a fresh server, and uses the Python client of that server's commit.
+Each measurement has a fresh server, and uses the client of that server's commit, by default the Python client.
 """
 
 import argparse
@@ -83,10 +84,14 @@ async def running_clients(
     async with AsyncExitStack() as stack:
         with serving_front(site.server, site.nodes, ENVIRON) if are_cut_off else nullcontext(site.nodes) as first:
             addresses = [f"127.0.0.1:{each.ports[0]}" for each in (first, site.nodes)]
-            arguments = [ROOT / "benchmarks/reconnects_clients.py", SECRET, *addresses, str(count), str(messages_count)]
+            script = ROOT / "benchmarks/reconnects_clients.py"
+            command = [sys.executable, "-P", script, SECRET, *addresses]
+            if kind := site.options.javascript:
+                node = ["node", "--experimental-websocket", "--no-warnings", script.with_suffix(".mjs")]
+                command = [*node, site.server.cwd, kind, SECRET, site.nodes.urls[0]]
             environ = {**os.environ, "PYTHONPATH": str(site.server.cwd)}
             process = await asyncio.create_subprocess_exec(
-                sys.executable, "-P", *arguments, env=environ, stdin=PIPE, stdout=PIPE
+                *command, str(count), str(messages_count), env=environ, stdin=PIPE, stdout=PIPE
             )
             stack.push_async_callback(kill, process)
             assert await process.stdout.readline(), "the clients could not log in"
@@ -186,6 +191,7 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=1, choices=(1, 3))
     parser.add_argument("--workers", type=int, help="of each node")
     parser.add_argument("--clients", type=int, default=1_000, help="for move")
+    parser.add_argument("--javascript", choices=("bots", "pages"), help="for move: use such JavaScript clients")
     parser.add_argument("--messages", type=int, default=3_000, help="for receive, to each of ten clients")
     parser.add_argument("--seconds", type=int, default=6, help="for loop")
     parser.add_argument("--front", action="store_true", help="for loop: connect through a front")

@@ -29,11 +29,11 @@ from tests.channel.model_state import (
     _place,
 )
 from wukong.channel import commands
-from wukong.channel.messages.deletion.erasure_records import erasure_digest
 from wukong.channel.commands import BAN_USER, MUTE_USER
 from wukong.channel.copies import COPY_USER
 from wukong.channel.integrations import dead_letters, webhooks
 from wukong.channel.legacy import shared_limits
+from wukong.channel.messages.deletion.erasure_records import erasure_digest
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import LONGER_RESTRICTION, NOT_FOUND, VERSION_CONFLICT, Reply

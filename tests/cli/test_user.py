@@ -54,16 +54,17 @@ async def test_all_connections_of_only_that_user_are_shown_and_closed(wukong: Ru
 @pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
 async def test_revoking_tokens_ends_the_sessions_and_warns_of_what_remains(
-    wukong: RunWukong, node: ServerProcess
+    wukong: RunWukong, node: ServerProcess, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with AsyncExitStack() as stack:
         client = await log_in(stack, node, uid := unique("ann"))
         result = await to_thread(wukong, "user", uid, "--revoke-tokens", "--api", node.http_url)
         await wait_closed(client)
     assert result.exit_code == 0 and "need the claim `iat`" in result.stdout
-    assert "needs no token" in result.stderr
+    assert "needs no token" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
 async def test_only_that_user_is_affected_on_a_released_server(wukong: RunWukong, tmp_path: Path, version: str) -> None:
     server = ServerProcess(tmp_path)

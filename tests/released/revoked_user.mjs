@@ -8,7 +8,8 @@ const [url, uid, tokenFile, way] = process.argv.slice(2);
 const readToken = () => readFileSync(tokenFile, "utf8");
 const client = new WukongClient({ url, uid, token: way === "function" ? readToken : readToken() });
 client.on("error", () => {});
-await client.connect();
+client.start();
+await new Promise((resolve) => client.on("state", () => client.state === "connected" && resolve()));
 console.log("connected");
 for await (const text of createInterface({ input: process.stdin })) {
   const outcome = await client.chat("bob", 1).send(text).then(

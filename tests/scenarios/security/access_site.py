@@ -84,6 +84,11 @@ class Person:
             async with self._browser.post(f"{url}/manager/login", json=credentials) as answer:
                 self._consoles.append((url, {"Authorization": f"Bearer {(await answer.json())['token']}"}))
 
+    def expect_revocation(self) -> None:
+        """Unlike the other actions, a revocation closes connections without a DISCONNECT."""
+        for client in filter(None, self._open):
+            client.leaving = True
+
     async def remaining_access(self) -> dict[str, str]:
         """Send new messages, and try each way on every node and front. Returns a row of the manual's table."""
         sessions = {
@@ -113,17 +118,19 @@ class Person:
     async def _try_session(self, client: Client | None, numbers: list[str]) -> str:
         if client is None:
             return "No"
-        waits = [
-            asyncio.create_task(each) for each in (fence(self.api, [client]), client.until(lambda: bool(client.kicked)))
-        ]
+
+        def has_ended() -> bool:
+            return bool(client.kicked) or not client.is_open
+
+        waits = [asyncio.create_task(each) for each in (fence(self.api, [client]), client.until(has_ended))]
         await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
         for wait in waits:
             wait.cancel()
         fence_error, _ = await asyncio.gather(*waits, return_exceptions=True)
-        assert client.kicked or fence_error is None
+        assert has_ended() or fence_error is None
         received = {message.client_msg_no for message in client.received}
         pushes = _CELLS[numbers[0] in received, numbers[1] in received]
-        calls = "No" if client.kicked else await self._try_calls(client.call, numbers)
+        calls = "No" if has_ended() else await self._try_calls(client.call, numbers)
         return "Without calls" if (pushes, calls) == ("Yes", "No") else _join([pushes, calls])
 
     async def _forward(self, name: str, **body: Any) -> Any:

@@ -90,6 +90,8 @@ async def person(site: Site) -> AsyncIterator[Person]:
 
 async def post(person: Person, path: str, **fields: Any) -> None:
     """Send a request about the person, and follow its cursor."""
+    if path == "/user/revoke_tokens":
+        person.expect_revocation()
     while cursor := (await person.api.post(path, {"uid": person.uid, **fields})).get("cursor"):
         fields["cursor"] = cursor
 
@@ -100,6 +102,8 @@ async def set_flags(person: Person, path: str, **flags: int) -> None:
 
 async def run_commands(person: Person, block: str) -> None:
     node = person.site.nodes[0]
+    if "/user/revoke_tokens" in block:
+        person.expect_revocation()
     for line in block.replace("alice", person.uid).splitlines():
         if line.startswith("wukong "):
             await asyncio.to_thread(run_on, node, line)

@@ -11,7 +11,7 @@ from tests.scenarios.delivery.test_lagging_processes import confirm, paused
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.server import ServerProcess
 from tests.support.wire import PERSON, Client, Kind, LoginRefused, Unanswered, unique
-from wukong.client import sign_token
+from wukong.client import AdminClient, sign_token
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(240)]
 
@@ -21,7 +21,8 @@ LOGINS_COUNT = 200
 
 @pytest.fixture(scope="module")
 def cluster(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    settings = {"tokenAuthOn": True, "wukong": {"slotCount": 3, "tokenSecret": SECRET, "nodeGoneAfter": "3s"}}
+    own_keys = {"slotCount": 3, "tokenSecret": SECRET, "nodeGoneAfter": "3s"}
+    settings = {"tokenAuthOn": True, "wukong": own_keys}
     options = {"own_settings": {1: {"wukong": {"workers": 1}}}, "secret": unique("secret"), "fronts": 1}
     with running_cluster(tmp_path_factory.mktemp("revocation"), 3, settings, proxied=False, **options) as made:
         yield made
@@ -73,7 +74,10 @@ async def test_no_session_survives_the_response(cluster: ClusterProcesses, fault
             with pytest.raises(LoginRefused):
                 await log_in(uid, old, node)
             sessions.append(await log_in(uid, sign_token(SECRET, uid), node))
-        reasons = {each["why"] for each in asked.ask(f"/user/logins?uid={uid}")["logins"] if each["refused"]}
+        token = (asked.data_dir / "operator.token").read_text().strip()
+        async with AdminClient(asked.http_url, token) as admin:
+            logins = (await admin.ask(dict, "GET", "/user/logins", query={"uid": uid}))["logins"]
+        reasons = {each["why"] for each in logins if each["refused"]}
         assert reasons and all("tokens were revoked" in why for why in reasons)
     finally:
         await others

@@ -17,7 +17,7 @@ export interface TokenOptions {
 }
 /**
  * Returns a JWT with which a user logs in. `secret` is the server's `wukong.tokenSecret`. No request is made, so any
- * number of processes can sign tokens. A token stays valid until it expires, also after a logout.
+ * number of processes can sign tokens. A token stays valid until it expires or is revoked, also after a logout.
  */
 export declare function signToken(secret: string, uid: string, options?: TokenOptions): Promise<string>;
 export declare function checkSecret(secret: string): void;

@@ -8,7 +8,7 @@ const TOKEN_LIMIT_CHARS = 4_096;
 export const HMAC = { name: "HMAC", hash: "SHA-256" };
 /**
  * Returns a JWT with which a user logs in. `secret` is the server's `wukong.tokenSecret`. No request is made, so any
- * number of processes can sign tokens. A token stays valid until it expires, also after a logout.
+ * number of processes can sign tokens. A token stays valid until it expires or is revoked, also after a logout.
  */
 export async function signToken(secret, uid, options = {}) {
     const { lifetimeS = 3_600, deviceLevel = SHARED, deviceFlag, audience } = options;
@@ -20,8 +20,9 @@ export async function signToken(secret, uid, options = {}) {
     if (!Number.isFinite(lifetimeS) || lifetimeS <= 0) {
         throw new TypeError("lifetimeS must be a positive number of seconds");
     }
-    const exp = Math.ceil(Date.now() / 1000 + lifetimeS);
-    const claims = { sub: uid, exp, aud: audience, device_level: deviceLevel, device_flag: deviceFlag };
+    const nowS = Date.now() / 1000;
+    const times = { iat: Math.floor(nowS), exp: Math.ceil(nowS + lifetimeS) };
+    const claims = { sub: uid, ...times, aud: audience, device_level: deviceLevel, device_flag: deviceFlag };
     const text = `${encodePart({ alg: "HS256", typ: "JWT" })}.${encodePart(claims)}`;
     const key = await crypto.subtle.importKey("raw", Buffer.from(secret), HMAC, false, ["sign"]);
     const signature = await crypto.subtle.sign(HMAC, key, Buffer.from(text));
