@@ -81,14 +81,15 @@ async def running_clients(
     site: Site, count: int, messages_count: int, *, are_cut_off: bool
 ) -> AsyncIterator[Callable[[], Awaitable[float]]]:
     """Run reconnects_clients.py. Yields a function that lets the clients receive, and returns their CPU seconds."""
+    has_front = are_cut_off and not site.options.javascript
     async with AsyncExitStack() as stack:
-        with serving_front(site.server, site.nodes, ENVIRON) if are_cut_off else nullcontext(site.nodes) as first:
+        with serving_front(site.server, site.nodes, ENVIRON) if has_front else nullcontext(site.nodes) as first:
             addresses = [f"127.0.0.1:{each.ports[0]}" for each in (first, site.nodes)]
             script = ROOT / "benchmarks/reconnects_clients.py"
             command = [sys.executable, "-P", script, SECRET, *addresses]
             if kind := site.options.javascript:
                 node = ["node", "--experimental-websocket", "--no-warnings", script.with_suffix(".mjs")]
-                command = [*node, site.server.cwd, kind, SECRET, site.nodes.urls[0]]
+                command = [*node, site.server.cwd, kind, SECRET, f"ws://127.0.0.1:{site.nodes.seed.ws_port}"]
             environ = {**os.environ, "PYTHONPATH": str(site.server.cwd)}
             process = await asyncio.create_subprocess_exec(
                 *command, str(count), str(messages_count), env=environ, stdin=PIPE, stdout=PIPE

@@ -5,10 +5,9 @@
 import { once } from "node:events";
 import { pathToFileURL } from "node:url";
 
-const [checkout, kind, secret, apiUrl, clientsCount, messagesCount] = process.argv.slice(2);
+const [checkout, kind, secret, url, clientsCount, messagesCount] = process.argv.slice(2);
 const { WukongClient } = await import(pathToFileURL(`${checkout}/sdk/js/wukong-client.js`));
 const { signToken } = await import(pathToFileURL(`${checkout}/sdk/js/backend.js`));
-const { ws_addr: url } = await (await fetch(`${apiUrl}/route`)).json();
 const LOGINS_AT_ONCE_COUNT = 50;
 
 /** Resolves when the client has this many unread messages, and a bot has also been given the new ones. */

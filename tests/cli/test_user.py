@@ -51,8 +51,6 @@ async def test_all_connections_of_only_that_user_are_shown_and_closed(wukong: Ru
     await check_only_ann_is_affected(wukong, [node], 105)
 
 
-@pytest.mark.slow
-@pytest.mark.usefixtures("small_pages")
 async def test_revoking_tokens_ends_the_sessions_and_warns_of_what_remains(
     wukong: RunWukong, node: ServerProcess, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -65,6 +63,7 @@ async def test_revoking_tokens_ends_the_sessions_and_warns_of_what_remains(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("small_pages")
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
 async def test_only_that_user_is_affected_on_a_released_server(wukong: RunWukong, tmp_path: Path, version: str) -> None:
     server = ServerProcess(tmp_path)

@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 from tests.simulation.calls import CALL_TIMEOUT_S, SHORT_TIMEOUT_S, NotAccepted, UnknownOutcome, call
 from tests.simulation.clients import Backend, Wire, signed_token
-from wukong.api.users.revocations import Revocations, RevokeBody
+from wukong.api.users.revocations import RevokeBody
 from wukong.channel.users.token_cutoffs import token_cutoff
 from wukong.dispatch.login import Login
 
@@ -70,9 +70,8 @@ class Revoker(Backend):
         """Repeat the request until it succeeds, and return the cutoff."""
 
         async def revoke(server: "Process") -> int:
-            slots = server.use_cases.slots
-            await Revocations(slots).revoke_tokens(RevokeBody(OWNER))
-            return token_cutoff(slots.local_state(OWNER), OWNER)
+            await server.use_cases.revocations.revoke_tokens(RevokeBody(OWNER))
+            return token_cutoff(server.use_cases.slots.local_state(OWNER), OWNER)
 
         while True:
             timeout_s = self.rng.choice((SHORT_TIMEOUT_S, CALL_TIMEOUT_S, CALL_TIMEOUT_S))

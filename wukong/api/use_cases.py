@@ -31,6 +31,7 @@ from wukong.api.users.forgetting import LoginEraser
 from wukong.api.users.moderation import Moderation
 from wukong.api.users.report_lists import ReportLists
 from wukong.api.users.reports import Reports
+from wukong.api.users.revocations import Revocations
 from wukong.api.users.users import Users
 from wukong.config.keys import FilesConfig
 from wukong.dispatch.latency_probes import LatencyProbes
@@ -82,6 +83,7 @@ class UseCases:
         app_commands = AppCommands(self.slots, is_enabled=sends_app_commands)
         self.events = Events(self.slots)
         self.users = Users(self.slots)
+        self.revocations = Revocations(self.slots)
         self.reports = Reports(self.slots)
         self.report_lists = ReportLists(self.slots)
         self.moderation = Moderation(self.slots, app_commands, self.reports)

@@ -148,6 +148,7 @@ def _changed_fields(own: Circle) -> dict[str, dict[str, Any]]:
         "POST /plugins/wk.plugin.search/search": search | lunch,
         "POST /plugins/wk.plugin.search/usersearch": search,
         "POST /retention/run": own.old_lunch,
+        "POST /user/revoke_tokens": {"uid": "carol"},
         "POST /user/update_plugin_no": {"uid": "guide"},
         "POST /web/message/details": first,
         "POST /web/message/pin": first,

@@ -63,6 +63,7 @@ class Person:
         self._chats = [(self.group, GROUP), (BOSS, PERSON)]
         # At level 0, msg.offline lists connected users too.
         self._signed_token = sign_token(self.secret, self.uid, device_level=0)
+        self._logins: list[Client] = []
         self._links: list[str] = []
         self._consoles: list[tuple[str, dict[str, str]]] = []
 
@@ -86,7 +87,7 @@ class Person:
 
     def expect_revocation(self) -> None:
         """Unlike the other actions, a revocation closes connections without a DISCONNECT."""
-        for client in filter(None, self._open):
+        for client in self._logins:
             client.leaving = True
 
     async def remaining_access(self) -> dict[str, str]:
@@ -113,7 +114,9 @@ class Person:
             except LoginRefused:
                 return None
 
-        return await asyncio.gather(*map(connect, [*self.site.nodes, *self.site.fronts]))
+        clients = await asyncio.gather(*map(connect, [*self.site.nodes, *self.site.fronts]))
+        self._logins += filter(None, clients)
+        return clients
 
     async def _try_session(self, client: Client | None, numbers: list[str]) -> str:
         if client is None:
