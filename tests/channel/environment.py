@@ -66,7 +66,7 @@ from wukong.channel.schema.rows import Replacement, UserRow
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.command_messages import pending_commands
 from wukong.constants import CUSTOMER_SERVICE, PERSON
-from wukong.limits import CHAT_ROWS_BYTES
+from wukong.limits import CHAT_ROWS_BYTES, MAX_CLOCK_AHEAD_MS
 from wukong.store.overlay import Overlay
 
 SLOT = 5
@@ -143,7 +143,8 @@ class ChannelEnvironment:
 
     def run(self, steps: list[Step]) -> None:
         for at, step in enumerate(steps):
-            self.now_ms += step.tick_ms
+            # The model doesn't know the correction of a wrong clock, which test_machine_clock.py tests.
+            self.now_ms = max(self.now_ms + step.tick_ms, self.model.now_ms - MAX_CLOCK_AHEAD_MS)
             try:
                 getattr(self, "_" + step.kind)(step)
             except AssertionError as error:

@@ -310,6 +310,20 @@ lossTest("a push is delivered after a reconnect although the user may not read t
   assert.deepEqual([heard, chat.error], [["live"], undefined]);
 });
 
+lossTest("after a busy server has refused the list, a closed chat waits with its check", async (world, team) => {
+  const { heard } = await startWithLost(world, team, { listens: true });
+  world.answers.sync = () => {
+    delete world.answers.sync;
+    return Promise.reject({ code: 503, message: "busy", data: { code: "unavailable" } });
+  };
+  world.calls = [];
+  await world.whileDisconnected(() => team.store("missed"));
+  await world.pass(1_500);
+  assert.deepEqual([world.calls.map((each) => each.name).sort(), heard], [["blocked", "sync", "sync"], []]);
+  await world.pass(7_000);
+  assert.deepEqual(heard, ["missed"]);
+});
+
 lossTest("imported messages whose ids fall are no loss", async (world, _, countWarnings) => {
   const group = world.group("imported");
   const add = (count) =>
