@@ -97,6 +97,7 @@ NEW: list[list[Command]] = [
     [commands.UpdateSystemUids(commands.OP_ADD, ["b"]), _REVOKE, _REMOVE, *_LOGINS],
     [_FORMAT_15],
     [_REVOKE, _REMOVE, *_LOGINS],
+    [commands.OpenSession("ann", 5, 0, "laptop", b"", True), commands.RevokeTokens("ann", 1, NOW_MS)],
     [commands.RevokeTokens("bob", cutoff_s) for cutoff_s in (1_000, 939)],
     [commands.RevokeTokens("cat", cutoff_s) for cutoff_s in (1_000, 940)],
 ]

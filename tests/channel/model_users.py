@@ -220,15 +220,17 @@ class Users(Reminders):
 
     def _on_RevokeTokens(self, command: commands.RevokeTokens) -> Reply:
         uid, earlier_s = command.uid, self.token_cutoffs.get(command.uid, 0)
-        is_wrong = earlier_s - command.cutoff_s > 60
-        self.token_cutoffs[uid] = command.cutoff_s if is_wrong else max(earlier_s, command.cutoff_s)
+        if not command.began_ms:
+            is_wrong = earlier_s - command.cutoff_s > 60
+            self.token_cutoffs[uid] = command.cutoff_s if is_wrong else max(earlier_s, command.cutoff_s)
+            self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
         self.key_endings.append(erasure_digest(uid))
-        self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
-        entries, devices = self._report_ended_sessions(uid), self.sessions_of(uid)
+        entries, began_ms = self._report_ended_sessions(uid), command.began_ms or self.now_ms
+        devices = [each for each in self.sessions_of(uid) if each.since_ms <= began_ms]
         for device in devices[: presence.QUIT_SESSIONS]:
             self._end(device, True, "tokens revoked", 0, entries)
         self._add_status_event(entries)
-        return Reply(message_seq=len(devices[presence.QUIT_SESSIONS :]))
+        return Reply(message_seq=len(devices[presence.QUIT_SESSIONS :]), timestamp=began_ms)
 
     def _on_OpenSession(self, command: commands.OpenSession) -> Reply:
         visitor = self.settings.visitors_on and command.uid.endswith(self.settings.visitors_suffix)

@@ -144,6 +144,20 @@ async def test_more_sessions_than_one_command_ends_are_all_ended(site: Site, mon
     assert site.stack.gateway.disconnected == sessions
 
 
+async def test_the_further_commands_keep_what_the_user_has_got_since_the_first(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(presence, "QUIT_SESSIONS", 2)
+    old = [await site.stack.log_in("ann", site.sign()) for _ in range(3)]
+    first = await site.stack.execute("ann", RevokeTokens("ann", START_S + 1))
+    site.stack.clock.advance(1)
+    await site.post("/user/token", {"uid": "ann", "token": "new"})
+    await site.stack.log_in("ann", "new")
+    last = await site.stack.execute("ann", RevokeTokens("ann", START_S + 1, first.changed_ms))
+    assert (first.count, last.count, site.stack.gateway.disconnected) == (1, 0, old)
+    assert await site.logs_in("new")
+
+
 async def test_a_revocation_outlasts_the_erasure_of_its_user_without_their_uid(site: Site) -> None:
     token = site.sign("ann-lee")
     await site.revoke("ann-lee")

@@ -53,7 +53,9 @@ class Revocations:
         # Waiting comes first, because the user's other devices must get valid tokens as soon as their sessions end.
         left_s = cutoff_s + _SIGNER_SKEW_S - self._slots.now_ms / SECOND_MS
         await self._slots.guard.wait_for_cluster(asyncio.sleep(min(left_s, _WAIT_LIMIT_S)))
-        await self._slots.execute_until_done(uid, RevokeTokens(uid, cutoff_s))
+        reply = await self._slots.execute(uid, RevokeTokens(uid, cutoff_s))
+        if reply.count:
+            await self._slots.execute_until_done(uid, RevokeTokens(uid, cutoff_s, reply.changed_ms))
         ahead_s = earlier_s - cutoff_s
         if ahead_s > WRONG_CLOCK_S:
             log.warning(

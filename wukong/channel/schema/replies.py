@@ -94,6 +94,11 @@ class Reply(msgspec.Struct, frozen=True, array_like=True, gc=False):
         return cls(message_seq=count, version=copy_version)
 
     @classmethod
+    def for_revocation(cls, count: int, *, changed_ms: int) -> "Reply":
+        """The reply to RevokeTokens. count: the sessions that it has not ended yet."""
+        return cls(message_seq=count, timestamp=changed_ms)
+
+    @classmethod
     def for_send_ban(cls, *, new_version: int, copy_version: int = 0) -> "Reply":
         """The reply to an accepted SetSendBan."""
         return cls(level=new_version, version=copy_version)
@@ -126,7 +131,7 @@ class Reply(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def changed_ms(self) -> int:
-        """Time of the edit or recall that this reply confirms."""
+        """Time of the edit, recall or revocation that this reply confirms."""
         return self.timestamp
 
 
