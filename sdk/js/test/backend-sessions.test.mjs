@@ -21,9 +21,16 @@ function verify(token, secret = SECRET) {
 test("a token names its user, and lasts an hour on all kinds of devices unless the options differ", async (context) => {
   context.mock.method(Date, "now", () => NOW_S * 1000 - 999);
   const sub = "小明???>>>";
-  assert.deepEqual(verify(await signToken(SECRET, sub)), { sub, iat: NOW_S, exp: NOW_S + 3_600, device_level: 2 });
+  assert.deepEqual(verify(await signToken(SECRET, sub)), { sub, iat: NOW_S - 1, exp: NOW_S + 3_600, device_level: 2 });
   const token = await signToken(SECRET, sub, { lifetimeS: 5, deviceLevel: 0, deviceFlag: 0, audience: "chat" });
-  assert.deepEqual(verify(token), { sub, iat: NOW_S, exp: NOW_S + 5, aud: "chat", device_level: 0, device_flag: 0 });
+  assert.deepEqual(verify(token), {
+    sub,
+    iat: NOW_S - 1,
+    exp: NOW_S + 5,
+    aud: "chat",
+    device_level: 0,
+    device_flag: 0,
+  });
 });
 
 test("a token needs a secret of 32 bytes, a uid, and a lifetime that ends", async () => {
@@ -65,7 +72,7 @@ test("each session stores a new random token beside the earlier ones", async (co
 test("with a secret, a session signs a token for its kind of device, and stores none", async (context) => {
   const { api, requests } = serve(context);
   const options = { ...WS, tokenSecret: SECRET, tokenAudience: "chat", deviceLevel: 1 };
-  const { exp, ...claims } = verify((await createBackend(api, "ann", options)("session", {})).token);
+  const { iat, exp, ...claims } = verify((await createBackend(api, "ann", options)("session", {})).token);
   assert.deepEqual([claims, requests], [{ sub: "ann", aud: "chat", device_level: 1, device_flag: 1 }, []]);
 });
 

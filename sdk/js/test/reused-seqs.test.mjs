@@ -324,6 +324,17 @@ lossTest("after a busy server has refused the list, a closed chat waits with its
   assert.deepEqual(heard, ["missed"]);
 });
 
+lossTest("a push that waits for the mark is delivered but not kept if retention deletes both", async (world, team) => {
+  const { chat, heard } = await startWithLost(world, team, { listens: true });
+  const release = world.hold("sync");
+  const [, deleted] = ["missed", "deleted", "kept"].map((text) => team.store(text));
+  team.state.first_seq = 8;
+  await world.whileDisconnected();
+  team.push(deleted);
+  await release();
+  assert.deepEqual([heard, textsOf(chat)], [["deleted", "kept"], ["kept"]]);
+});
+
 lossTest("imported messages whose ids fall are no loss", async (world, _, countWarnings) => {
   const group = world.group("imported");
   const add = (count) =>
