@@ -12,10 +12,11 @@ from pathlib import Path
 import pytest
 
 from tests.backup.backup_files import everything_of
-from tests.support.cluster import NodeProcess, running_cluster
+from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
 from tests.support.forkserver import run_wukong
 from tests.support.http import open_api, payload_of
 from tests.support.released import released_program
+from tests.support.waiting import until
 from wukong.backup.offline import back_up_directories
 from wukong.errors import DataError
 
@@ -69,13 +70,27 @@ async def test_the_error_at_the_start_leads_to_a_backup_of_all_rows(
     assert await restored_messages(node, tmp_path / "backups") == [b"first", b"second"]
 
 
-async def test_an_earlier_release_restores_the_database_without_other_backups(
-    node: NodeProcess, tmp_path: Path
-) -> None:
-    assert node.stop() == 0
-    shutil.rmtree(node.data_dir / "wal")
-    save_database(node, tmp_path / "new")
-    assert await restored_messages(node, tmp_path / "new", released_program("0.11")) == [b"first", b"second"]
+async def test_an_earlier_release_restores_the_database_without_other_backups(tmp_path: Path) -> None:
+    cluster = ClusterProcesses(tmp_path, 1, SETTINGS, proxied=False)
+    node, released = cluster[1], released_program("0.11")
+    # The release creates the cluster, because it knows no later log format.
+    today, node.program = node.program, released
+    try:
+        cluster.start()
+        # A database counts as that of a single server only once it has the row of its node.
+        await until(lambda: "admission: node 1:" in node.log_path.read_text())
+        assert node.stop() == 0
+        node.program = today
+        node.start()
+        async with open_api(node.http_url) as api:
+            await api.create("lunch", ["ann"])
+            await api.send("ann", "lunch", b"first")
+        assert node.stop() == 0
+        shutil.rmtree(node.data_dir / "wal")
+        save_database(node, tmp_path / "new")
+        assert await restored_messages(node, tmp_path / "new", released) == [b"first"]
+    finally:
+        cluster.close()
 
 
 @pytest.mark.parametrize("options", [(), ("--incremental",)], ids=["full", "incremental"])

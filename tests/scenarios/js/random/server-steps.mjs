@@ -6,6 +6,7 @@ import { bot } from "./bot.mjs";
 import { createContent } from "./device-steps.mjs";
 import { ledger } from "./ledger.mjs";
 import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
+import { catchUp } from "./sync.mjs";
 import {
   askOperator,
   CHANGING_GROUPS,
@@ -216,6 +217,8 @@ async function copyOrReturn(step) {
     wayBack = "restore";
   } else {
     await whileCutOff(devices, takeSnapshot);
+    // Otherwise, a device could read a later change, and be cut off before it has read one of these messages.
+    await catchUp(devices.filter((device) => device.page));
     wayBack = "roll_back";
   }
   return request ?? `copy for ${wayBack}`;

@@ -102,6 +102,19 @@ async function noteSync(device) {
   device.hasStorageFailed = device.roomBytes !== undefined;
 }
 
+/** Lets each device read the newest messages, whatever the state of its network. devices: those that have a page. */
+export async function catchUp(devices) {
+  const networks = devices.map((device) => device.network);
+  for (const device of devices) {
+    device.setNetwork("good");
+    await device.run("call", { method: "resume" });
+  }
+  await settle(devices, "catch-up", refresh);
+  for (const [index, device] of devices.entries()) {
+    device.setNetwork(networks[index]);
+  }
+}
+
 /** devices: those that have a page. The checks open no chat on them, because that would repair what is stale. */
 export async function syncAndCheck(devices) {
   for (const device of devices) {
