@@ -68,7 +68,8 @@ async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_nod
         first.launch()
         assert first.wait() == 2 and "cluster.secret: is a placeholder" in first.log_tail()
         first.settings["cluster"]["secret"] = SECRET
-        cluster.start()
+        first.start()
+        cluster.wait_healthy()
 
         restart_with(released)
         async with open_api(first.http_url) as api:

@@ -96,7 +96,7 @@ class Ledger {
     }
     this.#lastSeqs.set(key, rows.at(-1)?.message_seq ?? 0);
     for (const row of rows) {
-      this.#onStored(row.payload?.clientMsgNo ?? row.client_msg_no, row.message_seq);
+      this.#onStored(row.payload?.clientMsgNo ?? row.client_msg_no, row);
     }
     return rows;
   }
@@ -113,19 +113,21 @@ class Ledger {
     await Promise.all([...distinct.values()].map((each) => this.readChannel(...each)));
   }
 
-  #onStored(clientMsgNo, seq) {
+  #onStored(clientMsgNo, { message_seq: seq, payload }) {
     const message = this.#messages.get(clientMsgNo);
     if (!message) {
       return;
     }
     if (message.generation === this.generation && message.seq !== seq) {
-      this.faults.add(`${message.device.name}: ${clientMsgNo} is stored twice`);
+      const payloads = JSON.stringify([message.payload, payload]);
+      this.faults.add(`${message.device.name}: ${clientMsgNo} is stored twice, as ${payloads}`);
     }
     if (message.installation < this.installation && !message.hasFailed) {
       this.faults.add(`${message.device.name}: ${clientMsgNo} was sent to another installation`);
     }
     message.generation = this.generation;
     message.seq = seq;
+    message.payload = payload;
   }
 
   /** Yields a problem for each message of a device that has neither failed visibly nor been stored in its order. */
