@@ -348,7 +348,7 @@ export class ActionRegistry {
     const hasFailed = error && this.#context.connection.state !== "stopped";
     if (item.isMessage() && (sent || hasFailed)) {
       for (const reply of queue.findReplies(item).filter((each) => this.isMine(each))) {
-        this.#completeQuote(reply, sent, item.isConfirmedBy(payloadCrc32) === false);
+        this.completeQuote(reply, sent, item.isConfirmedBy(payloadCrc32) === false);
       }
     } else if (hasFailed) {
       // The next edit's version would otherwise fit a competing edit, and replace that unseen.
@@ -360,7 +360,7 @@ export class ActionRegistry {
   }
 
   /** Gives a reply the seq of its original. A text that was discarded, or that a hook has rewritten, must not go out as a copy. */
-  #completeQuote(item: MessageItem, sent: Sent | undefined, isRewritten: boolean): void {
+  completeQuote(item: MessageItem, sent: Sent | undefined, isRewritten: boolean): void {
     const content = decode(item.action.payload);
     const reply = sent && { ...content.reply, message_id: sent.messageId, message_seq: sent.messageSeq };
     if (reply && isRewritten) {

@@ -212,6 +212,11 @@ export class TabCoordinator {
       items.save(item);
     }
     items.put(item);
+    const original = action.name === "send" && action.quotedNo && chat?.findOwn(action.quotedNo);
+    if (original && item.isMessage() && items.isMine(item)) {
+      // The original has already ended. An earlier page may have sent the completed reply, and a repeat must equal it.
+      items.completeQuote(item, original, false);
+    }
     const obstacle = item.findObstacle(this.#context.connection);
     if (item.found && (action.failure || items.isMine(item))) {
       items.end(item, { sent: item.found });
