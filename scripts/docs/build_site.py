@@ -20,6 +20,7 @@ from tests.support.pages import ROOT, anchor_of, anchors_of, chinese_of, english
 DOCS = ROOT / "docs"
 INDEX = DOCS / "README.md"
 HOME = DOCS / "index.md"
+ARCHIVE = DOCS / "old-upgrade-notes.md"
 HERE = Path(__file__).parent
 GENERATOR = HERE / ".venv/bin/zensical"
 REFERENCE = "api-reference.html"
@@ -33,6 +34,7 @@ _CODE_OR_LINK = re.compile(r"`[^`\n]*`|\]\((?!\w+:)([^)\s#]+)(#[^)\s]*)?\)")
 _PATH_IN_PARENTHESES = re.compile(r"(?<=[(（])(?:docs|examples)/[\w/-]+\.md(?=[)）])")
 _HEADING = re.compile(r'^((?:<a id="[^"]+"></a>\n+)*)(#{1,6}) +(.*)$', re.MULTILINE)
 _BREADCRUMB = re.compile(r"^(\[(Documentation|文档)\]\(.*\) > |\[?English\b.* · ).*\n", re.MULTILINE)
+_WARNING = re.compile(r"^> \[!WARNING\]\n((?:>.*\n)+)", re.MULTILINE)
 _FOREIGN_RESOURCE = re.compile(r'<(?:script|img|link rel="(?:stylesheet|preconnect)")[^>]*"(?:https?:)?//[^>]*>')
 _CHINESE_LINE_BREAK = re.compile(r"(?<=[\u3000-\u9fff\uff00-\uffef])\n *(?=[\u3000-\u9fff\uff00-\uffef])")
 
@@ -45,10 +47,11 @@ class Language(NamedTuple):
     home_link: str
     reference_heading: str
     reference_link: str
+    warning_title: str
 
 
-ENGLISH = Language("en", "English", "", "Overview", "All routes", "Open the API reference")
-CHINESE = Language("zh", "中文", "zh/", "概览", "全部接口", "打开 API 参考")
+ENGLISH = Language("en", "English", "", "Overview", "All routes", "Open the API reference", "Warning")
+CHINESE = Language("zh", "中文", "zh/", "概览", "全部接口", "打开 API 参考", "警告")
 
 
 def is_copied(file: Path) -> bool:
@@ -97,6 +100,16 @@ def home_page(text: str) -> str:
     parts = re.split(r"^(?=!\[|## )", text, flags=re.MULTILINE)
     sections = "".join(f"<section markdown>\n\n{part}\n</section>\n" for part in parts)
     return f'{HOME_SETTINGS}<div class="home" markdown>\n{sections}</div>\n'
+
+
+def convert_warnings(prose: str, language: Language) -> str:
+    """Turn GitHub's warnings into the generator's."""
+
+    def convert(warning: re.Match[str]) -> str:
+        body = re.sub(r"^> ?", "    ", warning[1], flags=re.MULTILINE)
+        return f'!!! warning "{language.warning_title}"\n\n{body}'
+
+    return _WARNING.sub(convert, prose)
 
 
 def route_list(language: Language) -> str:
@@ -194,7 +207,8 @@ class SiteSources:
                 prose = _PATH_IN_PARENTHESES.sub(r"[\g<0>](../../\g<0>)", prose)
             prose = _HEADING.sub(adapt_heading, _CODE_OR_LINK.sub(adapt_link, prose))
             # The generator needs four spaces before a nested list, and browsers show a line break as a space.
-            return _CHINESE_LINE_BREAK.sub("", re.sub(r"^ {2,3}(?=- )", "    ", prose, flags=re.MULTILINE))
+            prose = re.sub(r"^ {2,3}(?=- )", "    ", prose, flags=re.MULTILINE)
+            return _CHINESE_LINE_BREAK.sub("", convert_warnings(prose, self._language))
 
         def adapt_block(block: str) -> str:
             """Drop the words for tests, but show the name of a file that the reader saves."""
@@ -210,7 +224,7 @@ class SiteSources:
             text += route_list(self._language)
         if self._language is CHINESE and file == english_of(file):
             text = re.sub(r"^# .*$", rf"\g<0>\n\n{UNTRANSLATED}", text, count=1, flags=re.MULTILINE)
-        return text
+        return NOT_SEARCHED + text if file == ARCHIVE else text
 
 
 def build_site(output: Path) -> None:

@@ -7,6 +7,8 @@ The words behind a block's language say what a test does with it. Blocks of a pa
     serve beside the same, and what was started before goes on
     save NAME    write it into the folder under this name
 
+The line `<!-- serve -->`, which readers don't see, stands for a `serve` block with `scripts/serve`.
+
 A `text` block behind a block that is run holds lines of its output, in order; … stands for anything. The ports of the
 defaults, 5001 to 5499 on 127.0.0.1, are moved to free ones, in blocks and in what is expected. A block with another
 local address, such as localhost:5001, is refused: it would reach a server that is not the test's.
@@ -39,6 +41,7 @@ _STOP_TIMEOUT_S = 20.0
 _POLL_S = 0.02
 _FENCE = re.compile(r"^```(\w*)[ ]*(.*)$")
 _RUNS = {"run", "serve"}
+_HIDDEN_SERVER = "<!-- serve -->"
 
 
 class PageFailed(AssertionError):
@@ -82,6 +85,8 @@ def blocks_of(page: str) -> list[Block]:
             opened = None
         elif opened is not None:
             lines.append(line)
+        elif line == _HIDDEN_SERVER:
+            found += [Block("sh", ("serve",), "scripts/serve\n", number), Block("text", (), "ready:\n", number)]
     with_output: list[Block] = []
     for block in found:
         if block.language == "text" and with_output and with_output[-1].is_run:
