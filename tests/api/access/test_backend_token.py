@@ -47,7 +47,7 @@ def test_the_routes_for_operators_are_closed_and_the_others_open_except_the_list
         is_open = (
             each.path in OPEN_ROUTES_OF_OPERATORS if each.for_operators else each.path not in CLOSED_ORDINARY_ROUTES
         )
-        assert each.for_back_ends == is_open, f"list {each.path} above, and check the table in docs/security.md"
+        assert each.for_back_ends == is_open, f"list {each.path} above, and check Backends in docs/security.md"
 
 
 async def test_the_token_opens_the_routes_for_which_the_reference_names_it(api: Api) -> None:

@@ -21,7 +21,7 @@ from wukong.limits import GIB
 
 PAGE = (DOCS / "connecting.md").read_text()
 # The configuration, and the section that starts the server and the back end.
-RECIPE = PAGE.partition("```sh serve")[0] + PAGE[PAGE.index("## Forward user calls") : PAGE.index("\nNext: ")]
+RECIPE = PAGE.partition("```sh serve")[0] + PAGE[PAGE.index("## Forward user calls") : PAGE.index("## Run a client")]
 # Sends a message, edits it, and resolves when the chat shows the new words.
 SEND_AND_EDIT = """async (source) => {
     const { WukongClient } = await import(URL.createObjectURL(new Blob([source], { type: "text/javascript" })));

@@ -9,13 +9,13 @@ from tests.support.forkserver import run_wukong
 from tests.support.pages import DOCS, blocks_of
 from tests.support.server import ServerProcess
 
-PAGES = "".join((DOCS / f"{name}.md").read_text() for name in ("cluster", "nodes", "node-failures", "security"))
+PAGES = "".join((DOCS / f"{name}.md").read_text() for name in ("cluster", "nodes", "node-failures", "ending-access"))
 LOOP = re.compile(r"until (wukong .*); do sleep \d+; done")
 _PAUSE_S = 0.2
 
 
 def blocks_under(heading: str) -> list[str]:
-    """Return the code blocks in a section of the pages about clusters and security."""
+    """Return the code blocks in a section of the pages about clusters and about ending access."""
     sections = re.split(r"^#+ ", PAGES, flags=re.MULTILINE)
     [section] = [each for each in sections if each.startswith(f"{heading}\n")]
     return [block.text.strip() for block in blocks_of(section)]

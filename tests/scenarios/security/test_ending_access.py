@@ -1,4 +1,4 @@
-"""The table and the procedures about ending access in docs/security.md.
+"""The table and the procedures in docs/ending-access.md.
 
 They run on one node. With ACCESS_CLUSTER=1, they also run on three nodes with workers and a front.
 """
@@ -29,7 +29,7 @@ from tests.support.waiting import TIMEOUT_S
 from tests.support.webhooks import webhook_receiver
 from tests.support.wire import PERSON, unique
 
-PAGE = (DOCS / "security.md").read_text()
+PAGE = (DOCS / "ending-access.md").read_text()
 SLOT_COUNT = 3
 
 

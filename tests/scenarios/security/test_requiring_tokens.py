@@ -1,4 +1,4 @@
-"""The procedure of docs/security.md for a cluster that was first tried without tokens."""
+"""The procedure of docs/nodes.md for a cluster that was first tried without tokens."""
 
 import asyncio
 from itertools import product
