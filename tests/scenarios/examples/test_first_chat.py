@@ -24,7 +24,7 @@ from wukong.webhook.signature import signed_headers
 
 pytestmark = pytest.mark.timeout(300)
 HOME = (DOCS / "index.md").read_text()
-QUICK_START = (DOCS / "quickstart.md").read_text().partition("\nNext: ")[0]
+QUICK_START = (DOCS / "quickstart.md").read_text().partition("\n## Send a message from a backend")[0]
 [PAGE] = [block for block in blocks_of(QUICK_START) if block.language == "html"]
 JAVA = (DOCS / "connecting.md").read_text().partition("## Store tokens")[0]
 
