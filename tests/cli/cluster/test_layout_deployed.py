@@ -132,7 +132,7 @@ def test_pod_configuration_is_valid(number: int) -> None:
 def test_pods_have_files_only_with_the_secret_that_the_manual_describes() -> None:
     assert not config_of_pod(1)[0].wukong.files.on
     secret = {"url": "https://chat.example.com"}
-    secret |= dict(re.findall(r"^([a-z-]+)=(.*)", (ROOT / "docs/containers.md").read_text(), re.MULTILINE))
+    secret |= dict(re.findall(r"^([a-z-]+)=(.*)", (ROOT / "docs/kubernetes.md").read_text(), re.MULTILINE))
     environ = environment(POD, 1, SECRETS | {"wukong-files": secret})
     config, warnings = load_config(None, environ, local_defaults=True)
     files, s3 = config.wukong.files, config.wukong.files.s3

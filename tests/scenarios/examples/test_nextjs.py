@@ -26,7 +26,7 @@ from wukong.webhook.signature import signed_headers
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 FILES = Path(__file__).with_name("nextjs")
-PAGE = (DOCS / "nextjs.md").read_text()
+PAGE, _DEPLOYMENT = (DOCS / "nextjs.md").read_text().split("\n## Run a Next.js backend\n")
 [INSTALL, BUILD_AND_START] = [block for block in blocks_of(PAGE) if block.language == "sh" and not block.words]
 [HOOKS] = [block for block in blocks_of((PACKAGE / "README.md").read_text()) if "Chat.tsx" in block.words]
 HOOKS_PAGE = """'use client'
