@@ -22,7 +22,8 @@ from benchmarks.day_site import Clients, Job, run_jobs
 from benchmarks.large_site.folder import STORE
 from benchmarks.large_site.nodes import Node, running
 from benchmarks.large_site.timings import in_background
-from benchmarks.servers import ROOT, SERVE, SETTLE_S, WORKER_MODULES, Nodes, Server, write_configs
+from benchmarks.servers import ROOT, SERVE, WORKER_MODULES, Nodes, Server, write_configs
+from benchmarks.settling import wait_for_wukong
 from tests.support.ports import free_ports
 from wukong.constants import GROUP, PERSON
 from wukong.limits import MIB
@@ -172,5 +173,5 @@ def small_nodes(count: int, workers_count: int) -> Iterator[Endurance]:
             paths = os.pathsep.join((str(ROOT / "benchmarks/small_caches"), str(ROOT)))
             node.environ = {"PYTHONPATH": paths, "WK_WUKONG_FILES_ADDR": f"127.0.0.1:{port}"}
         with running(nodes, workers_count):
-            time.sleep(SETTLE_S[count])
+            wait_for_wukong([node.url for node in nodes])
             yield Endurance(nodes, file_ports, back_end)

@@ -23,7 +23,7 @@ SHORT_OPTIONS = {
     "file_backups": "--files 50 --new-files 2",
     "files": "--mib 0.1 --transfers 2 --idle-s 0.2",
     "growth": "--messages 2000 --members 100 --repeat 1",
-    "in_turns": "--rounds 1 --only logins",
+    "in_turns": "--rounds 1 --only then,16,500",
     "long_lists": "--chats 300 --members 200 --rounds 1 --seconds 0.3",
     "peak_hour": "1x1 --scale 0.005 --rounds 1 --user-days 2 --slow-down 2",
     "photo_preparation": "--photos 2 --megapixels 3",

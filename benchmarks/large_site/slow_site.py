@@ -1,7 +1,6 @@
 """Runs a site on simulated disks, with warm caches and users who are online."""
 
 import argparse
-import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -16,7 +15,8 @@ from benchmarks.large_site.folder import Site, work_folder
 from benchmarks.large_site.nodes import Node, create_nodes, running
 from benchmarks.large_site.timings import in_background
 from benchmarks.large_site.trace import tracing_environ
-from benchmarks.servers import SETTLE_S, BackEnd, Server
+from benchmarks.servers import BackEnd, Server
+from benchmarks.settling import wait_for_wukong
 from wukong.limits import MIB
 
 T = TypeVar("T")
@@ -86,5 +86,5 @@ def run_on_slow_disks(
         with running(nodes, options.workers):
             if options.nodes > 1:
                 # A new cluster moves leaders to balance them, which would count as new terms.
-                time.sleep(SETTLE_S[3])
+                wait_for_wukong([node.url for node in nodes])
             return uvloop.run(warm_up_and_measure(nodes, disks))
