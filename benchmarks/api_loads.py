@@ -36,7 +36,6 @@ class Site:
     def __init__(self, nodes: Nodes, http: aiohttp.ClientSession) -> None:
         self._nodes = nodes
         self._http = http
-        self._random = random.Random(1)
         self._acks: dict[RawConnection, asyncio.Future[int]] = {}
         self.connections: list[RawConnection] = []
         self.payload = secrets.token_hex(PAYLOAD_BYTES // 2).encode()
@@ -45,7 +44,7 @@ class Site:
 
     async def log_in(self, count: int) -> list[RawConnection]:
         handlers: dict[str, Any] = {"on_recv": self._on_recv, "on_sendack": self._on_sendack}
-        for port in self._random.choices(self._nodes.ports, k=count):
+        for port in random.choices(self._nodes.ports, k=count):
             self.connections.append(await RawConnection.open("127.0.0.1", port, new_id(), **handlers))
         return self.connections[-count:]
 
@@ -56,7 +55,7 @@ class Site:
         self._acks.pop(connection).set_result(packet.reason_code)
 
     async def post(self, path: str, **body: object) -> Any:
-        async with self._http.post(self._random.choice(self._nodes.urls) + path, json=body) as response:
+        async with self._http.post(random.choice(self._nodes.urls) + path, json=body) as response:
             if response.status != 200:
                 raise SystemExit(f"{path} has failed with {response.status}: {await response.text()}")
             return await response.json()
@@ -129,8 +128,7 @@ async def send_through_api(nodes: Nodes, concurrency: int) -> dict[str, float]:
     async with open_site(nodes) as site:
         pairs = [(new_id(), recipient.uid) for recipient in await site.log_in(PAIRS_COUNT)]
         # The first message of a chat costs more than the others.
-        for pair in pairs:
-            await site.send_through_api(*pair)
+        await asyncio.gather(*(site.send_through_api(*pair) for pair in pairs))
         turns, started = itertools.cycle(pairs), time.monotonic()
 
         async def keep_sending() -> int:
