@@ -1,4 +1,4 @@
-# One node with the chat demo, to try Wukong on Linux, macOS or Windows: docs/install.md.
+# One node with the chat demo, to try Wukong on Linux, macOS or Windows: docs/local-setup.md.
 #
 #   docker compose -f deploy/demo.yml up --build
 #
@@ -14,7 +14,7 @@ services:
     environment:
       # The address that clients are told. Docker Desktop does not let them reach the container's own.
       WK_EXTERNAL_IP: 127.0.0.1
-      # Without 3, 6 and 11, through which strangers and blocked users can write: docs/security.md.
+      # Without 3, 6 and 11, through which strangers and blocked users can write: docs/channels.md.
       WK_WUKONG_CLIENTCHANNELTYPES: 1 2 4 5 7 8 9 10 12
       # Lets a page read its chats with any token, as the API lets anyone who reaches these ports.
       WK_WUKONG_TRUSTALLCLIENTS: "true"

@@ -1,4 +1,4 @@
-# Fronts for the cluster of kubernetes.yaml: docs/containers.md.
+# Fronts for the cluster of kubernetes.yaml: docs/kubernetes.md.
 #
 #   kubectl apply -f deploy/kubernetes-fronts.yaml
 #

@@ -1,4 +1,4 @@
-# A cluster of three nodes with an Ingress and hourly backups, on Kubernetes 1.28 or newer. docs/containers.md has the steps.
+# A cluster of three nodes with an Ingress and hourly backups, on Kubernetes 1.28 or newer. docs/kubernetes.md has the steps.
 #
 # Replace wukong:latest by your image, and chat.example.com by your host name. The pods use these Secrets:
 #
@@ -58,7 +58,7 @@ spec:
     - {name: files, port: 5400}
 ---
 # Clients' WebSockets and files, with TLS. The API and the console stay inside the cluster.
-# The annotations are for Traefik 3, which also needs two options of its own. For those, and for other controllers: docs/containers.md.
+# The annotations are for Traefik 3, which also needs two options of its own. For those, and for other controllers: docs/kubernetes.md.
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
@@ -154,7 +154,7 @@ spec:
               valueFrom: {secretKeyRef: {name: wukong, key: backend-token, optional: true}}
             # The client port is public, so clients need a token from your backend.
             - {name: WK_TOKENAUTHON, value: "true"}
-            # Without 3, 6 and 11, through which strangers and blocked users can write: docs/security.md.
+            # Without 3, 6 and 11, through which strangers and blocked users can write: docs/channels.md.
             - {name: DEFAULT_WK_WUKONG_CLIENTCHANNELTYPES, value: 1 2 4 5 7 8 9 10 12}
             # For the hourly CronJob below.
             - {name: DEFAULT_WK_WUKONG_BACKUPOVERDUEAFTER, value: 3h}

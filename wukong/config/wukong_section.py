@@ -240,7 +240,7 @@ class WukongConfig:
     """List of [pre-send hooks](pre-send-hooks.md). Each item is a URL or an object. An object specifies either `url` or
     `plugin`, and optionally `timeout`, `onFailure`, `channelTypes` and `from`."""
     token_secrets: tuple[str, ...] = declare_key("tokenSecret", values.secrets, (), reloadable=True)
-    """Shared secret for verifying [tokens that your backend signs](security.md#tokens-that-your-backend-signs). It
+    """Shared secret for verifying [tokens that your backend signs](connecting.md#tokens-that-your-backend-signs). It
     must be at least 32 characters long and the same on all nodes."""
     token_public_keys: tuple[str, ...] = declare_key("tokenPublicKey", values.file_names, (), reloadable=True)
     """Paths of public key files for verifying tokens that your backend signs."""
@@ -257,12 +257,12 @@ class WukongConfig:
     trust_all_clients: bool = declare_key("trustAllClients", values.strict_bool, False)
     """Allow clients to log in with any token and make all user calls, and serve `/docs`. It only takes effect in a
     trial without tokens: on a single node that has no configuration file and whose API listens on all addresses, such
-    as the [Docker demo](install.md#docker), in a [Compose trial](containers.md#try-a-compose-cluster), and in a cluster
-    that uses only loopback addresses and no `cluster.secret`, such as `wukong cluster dev`."""
+    as the [Docker demo](local-setup.md#docker), in a [Compose trial](containers.md#try-a-compose-cluster), and in a
+    cluster that uses only loopback addresses and no `cluster.secret`, such as `wukong cluster dev`."""
     client_channel_types: tuple[int, ...] | None = declare_key(
         "clientChannelTypes", values.channel_types, None, reloadable=True
     )
-    """Channel types [that clients may send to](security.md#who-may-write-to-whom), such as `[1, 2]`. By default, all
+    """Channel types [that clients may send to](channels.md#who-may-write-to-whom), such as `[1, 2]`. By default, all
     types are allowed. With `[]`, clients can't send messages."""
     sends_per_second: int = declare_key("sendsPerSecond", values.number(0, 100_000), 0, reloadable=True)
     """[Rate limit](moderation.md#floods) for each user on each node, in messages per second. Messages above the limit
