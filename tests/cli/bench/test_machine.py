@@ -23,13 +23,15 @@ def small_scale(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 def test_all_metrics_are_measured_and_the_data_is_deleted(
-    wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    wukong: RunWukong, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     # In a container, the image's defaults enable the chat demo on a port that the running server has.
     with socket.create_server(("127.0.0.1", 0)) as taken:
         monkeypatch.setenv("DEFAULT_WK_DEMO_ON", "true")
         monkeypatch.setenv("DEFAULT_WK_DEMO_ADDR", f"127.0.0.1:{taken.getsockname()[1]}")
-        metrics = json_output(wukong("bench", "machine", "--dir", tmp_path, "--json"))
+        shown = wukong("bench", "machine", "--dir", tmp_path, "--json")
+    assert "hint from the server" not in shown.stderr + caplog.text
+    metrics = json_output(shown)
     assert metrics.keys() == machine.DESCRIPTIONS.keys()
     assert {name: value for name, value in metrics.items() if not value or value <= 0} == {}
     # Hexadecimal text is compressed to half its length, plus the size of the row.

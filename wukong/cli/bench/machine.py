@@ -24,6 +24,7 @@ from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.output import with_details
 from wukong.cli.common.progress import ProgressCallback
 from wukong.client.admin import AdminClient
+from wukong.client.message import text_payload
 from wukong.constants import ChannelType
 from wukong.errors import WukongError
 
@@ -130,11 +131,12 @@ class MachineBenchmark:
         """Store many different messages, so that their size on disk is measured with realistic compression."""
         count = self._scale.messages
         self._report_progress(f"{count:,} messages")
+        text_bytes = PAYLOAD_BYTES - len(text_payload(""))
 
         async def send(numbers: range) -> None:
             for _ in numbers:
-                text = random.randbytes(PAYLOAD_BYTES // 2).hex().encode()
-                await admin.send_message("size-b", ChannelType.PERSON, text, from_uid="size-a")
+                payload = text_payload(random.randbytes(text_bytes).hex()[:text_bytes])
+                await admin.send_message("size-b", ChannelType.PERSON, payload, from_uid="size-a")
 
         async with asyncio.TaskGroup() as tasks:
             for first in range(SENDERS_COUNT):
