@@ -73,7 +73,7 @@ def find_faults(config: Config, environ: Mapping[str, str], mounts: Sequence[Mou
     if data_loss_reason(directory, mounts) or find_mount(directory, mounts) == find_mount(config.data_dir, mounts):
         yield (
             f"wukong.files: the other nodes cannot read {directory}, but all nodes need the same file store. Configure "
-            "a bucket (on Kubernetes, the Secret wukong-files), or mount a shared volume there: docs/containers.md. To "
+            "a bucket (on Kubernetes, the Secret wukong-files), or mount a shared volume there: docs/kubernetes.md. To "
             "run without files, remove wukong.files.url"
         )
 
