@@ -76,7 +76,10 @@ class Site:
             "payload": base64.b64encode(self.payload).decode(),
         }
         chat = {"from_uid": sender, "channel_id": recipient, "channel_type": ChannelType.PERSON}
-        await self.post("/message/send", **message, **chat)
+        response = await self.post("/message/send", **message, **chat)
+        # A rejected message has status 200 too. Only v3 reports the reason of a stored one, and it has no `data`.
+        if (reason := response.get("data", response).get("reason", ReasonCode.SUCCESS)) != ReasonCode.SUCCESS:
+            raise SystemExit(f"a message was rejected with reason {reason}")
 
     async def is_in_history(self, group: str, uid: str, number: str) -> bool:
         chat = {"login_uid": uid, "channel_id": group, "channel_type": ChannelType.GROUP}

@@ -54,6 +54,7 @@ class Case(NamedTuple):
 FLOOD_FIGURES = ("acked_per_s", "ack_p50_ms", "server_us_per_msg")
 STEADY = "closed --pairs 10 --rate 100"
 CORE, BUSIEST = "core_us_per_msg", "busiest_thread_us_per_msg"
+FAILURE_FIGURES = ("refused", "never_acked", "never_received", "no_connack")
 LOGIN_FIGURES = ("logins_per_s", "server_us_per_login")
 CASES = (
     Case("add, then send", api_loads.add_and_send, ("missed_pushes", "not_in_history", "add_p50_ms")),
@@ -92,7 +93,11 @@ def generate_load(case: Case, server: Server, target: Nodes) -> dict[str, float]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     if done.returncode:
         raise SystemExit(f"the load on {server.name} failed: {shlex.join(command)}\n{done.stderr}")
-    return json.loads(done.stdout)["median"]
+    found = json.loads(done.stdout)["median"]
+    for name in FAILURE_FIGURES:
+        if found.get(name):
+            print(f"warning: {server.name}, {case.name}: {name} is {found[name]:g}", file=sys.stderr)
+    return found
 
 
 def measure_with_webhook(

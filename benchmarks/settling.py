@@ -5,7 +5,6 @@ import secrets
 import time
 import urllib.request
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any
 
 from wukong.cluster.leader_balancer import preferred_leaders
@@ -51,13 +50,16 @@ def wait_for_v2(api_urls: list[str]) -> None:
 def _wait(is_settled: Callable[[str], bool], urls: list[str]) -> None:
     started = unsettled_at = time.monotonic()
     while time.monotonic() < unsettled_at + STABLE_S:
-        if time.monotonic() > started + TIMEOUT_S:
-            raise SystemExit(f"the leaders of {', '.join(urls)} have not settled within {TIMEOUT_S:g} s")
         time.sleep(_POLL_S)
-        with suppress(OSError):
+        try:
             if all(map(is_settled, urls)):
                 continue
+            reason = "leaders are missing or moving"
+        except OSError as error:
+            reason = str(error)
         unsettled_at = time.monotonic()
+        if unsettled_at > started + TIMEOUT_S:
+            raise SystemExit(f"the cluster at {', '.join(urls)} has not settled within {TIMEOUT_S:g} s: {reason}")
 
 
 def _request(url: str, body: object = None) -> Any:
