@@ -16,7 +16,7 @@ with the default number of slots and with one slot, and all cases of a round sha
 
 In the cases with a webhook, each message causes a `msg.offline` request, because without `tokenAuthOn` no user counts
 as online. Their CPU per message is that of all processes of the server, until the back end has got the last request.
-A slow answer takes 5 s, and a large one has 1 MiB.
+A slow answer takes 5 s, and a large one has 1 MiB. With WuKongIM v3, these cases are skipped.
 
 With --workers, both servers run that many on each node. The pairs then also show the CPU time per message of the core's
 main thread and of the busiest thread of any process, and compare this checkout's busiest thread with the other's core.
@@ -189,7 +189,11 @@ def main() -> None:
         names = format_names([server.name for server in servers])
         print(f"{'':51}{names}{'   of the rounds' if options.against else ''}")
         for case in CASES:
-            if any(word in case.name for word in words):
+            if not any(word in case.name for word in words):
+                continue
+            if case.back_end and servers[-1].is_v3:
+                print(f"{case.name:24} skipped: WuKongIM v3 sends no msg.offline for connected users")
+            else:
                 count = options.warm_up + options.rounds
                 rounds = [[measure(case, server, options) for server in servers] for _ in range(count)]
                 show(case, rounds[options.warm_up :])
