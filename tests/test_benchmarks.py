@@ -75,6 +75,14 @@ def test_the_counts_find_their_modules_in_the_last_release() -> None:
     assert done.stdout.startswith(str(program)), done.stderr[-2000:]
 
 
+@pytest.mark.slow
+def test_a_mistyped_server_is_named_without_a_traceback(tmp_path: Path) -> None:
+    command = [sys.executable, "-m", "benchmarks.in_turns", "--readme", f"--against={tmp_path / 'wukongim'}"]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert f"cannot run {tmp_path / 'wukongim'}; specify" in done.stderr and "Traceback" not in done.stderr
+
+
 def test_every_documented_benchmark_is_run_here() -> None:
     pages = [*(ROOT / "docs").rglob("*.md"), ROOT / "README.md", ROOT / "benchmarks/results.md"]
     named = {name for page in pages for name in re.findall(r"benchmarks[./](\w+)", page.read_text())}
