@@ -109,6 +109,9 @@ def _open_without_log(path: Path, info: DataDirInfo, fault: str, stack: ExitStac
     disk = open_database(DiskLog(path, info, logs, 0, archive), stack)
     # node.json has only the founders, so it doesn't show that a server has grown into a cluster.
     nodes = list(node_table(State(0, Overlay(disk.store).view(disk.prefixes[0]))))
+    # A new or restored node serves for a moment before it has entered the table.
+    if not nodes and info.formation is not None and info.formation.members == ((info.node_id, info.disk),):
+        nodes = [info.node_id]
     if nodes != [info.node_id]:
         raise DataError(
             f"{fault}. Nothing was saved, because only a single server can be backed up without its log (nodes in "

@@ -15,7 +15,7 @@ from tests.backup.backup_files import everything_of
 from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
 from tests.support.forkserver import run_wukong
 from tests.support.http import open_api, payload_of
-from tests.support.released import released_program
+from tests.support.released import RELEASES, released_program
 from tests.support.waiting import until
 from wukong.backup.offline import back_up_directories
 from wukong.errors import DataError
@@ -28,6 +28,8 @@ DAMAGES: dict[str, Callable[[Path], object]] = {
     "empty": lambda file: file.write_bytes(b""),
     "deleted": Path.unlink,
 }
+# Prolongs the moment in which a new node already serves, but its node table is still empty.
+NO_ADMISSION = "from wukong.cluster.admission import Admission; Admission.step = lambda self, table: None\n"
 
 
 @pytest.fixture
@@ -77,8 +79,7 @@ async def test_an_earlier_release_restores_the_database_without_other_backups(tm
     today, node.program = node.program, released
     try:
         cluster.start()
-        # A database counts as that of a single server only once it has the row of its node.
-        await until(lambda: "admission: node 1:" in node.log_path.read_text())
+        await until(lambda: node.ask("/cluster/status")["format"] == RELEASES["0.11"].log_format)
         assert node.stop() == 0
         node.program = today
         node.start()
@@ -110,6 +111,26 @@ async def test_a_backup_wins_over_a_database_that_a_power_loss_has_left_behind(
     assert b"third" not in await restored_messages(node, tmp_path / "alone")
     node.kill()
     assert await restored_messages(node, tmp_path / "backups") == [b"first", b"second", b"third"]
+
+
+async def test_a_server_that_stopped_before_it_had_entered_the_node_table_is_saved(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 1, SETTINGS, proxied=False, before=NO_ADMISSION) as cluster:
+        async with open_api(cluster.http_url) as api:
+            await api.create("lunch", ["ann"])
+            await api.send("ann", "lunch", b"first")
+        assert cluster.stop() == [0]
+        shutil.rmtree(cluster[1].data_dir / "wal")
+        save_database(cluster[1], tmp_path / "backups")
+        assert await restored_messages(cluster[1], tmp_path / "backups") == [b"first"]
+
+
+def test_a_founder_of_a_cluster_is_refused_although_its_node_table_is_empty(tmp_path: Path) -> None:
+    with running_cluster(tmp_path, 2, SETTINGS, proxied=False, before=NO_ADMISSION) as cluster:
+        assert cluster.stop() == [0, 0]
+    shutil.rmtree(cluster[1].data_dir / "wal")
+    status, _, errors = run_wukong("backup", tmp_path / "new", "--data", cluster[1].data_dir)
+    assert status == 1 and "nodes in this database: none" in errors, errors
+    assert not list(tmp_path.glob("new/*"))
 
 
 def test_a_server_that_grew_into_a_cluster_is_refused(node: NodeProcess, tmp_path: Path) -> None:
