@@ -39,6 +39,7 @@ class Revocations:
         coded_errors=(503,),
         in_console=True,
         for_admins=True,
+        is_audited=True,
     )
     async def revoke_tokens(self, body: RevokeBody) -> web.Response:
         """End a user's signed and stored tokens, sessions and download keys.
@@ -52,7 +53,7 @@ class Revocations:
         await self._slots.read_in_format(uid, REVOCATION_FORMAT)
         # Waiting comes first, because the user's other devices must get valid tokens as soon as their sessions end.
         left_s = cutoff_s + _SIGNER_SKEW_S - self._slots.now_ms / SECOND_MS
-        await self._slots.guard.wait_for_cluster(asyncio.sleep(min(left_s, _WAIT_LIMIT_S)))
+        await asyncio.sleep(min(left_s, _WAIT_LIMIT_S))
         reply = await self._slots.execute(uid, RevokeTokens(uid, cutoff_s))
         if reply.wrong_cutoff_s:
             log.warning(

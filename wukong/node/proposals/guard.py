@@ -100,7 +100,9 @@ class Guard:
         return caller.seen.index(slot) >= position
 
     def wait_for_cluster(self, work: Awaitable[T]) -> Awaitable[T]:
-        """Wrap a wait of the current request for other nodes, during which its caller may leave unnoticed."""
+        """Wrap a wait of the current request for other nodes, during which its caller may leave unnoticed.
+
+        Don't wrap a wait that is long on a healthy cluster too: a quiet log would count as a lost connection."""
         caller = _caller.get()
         return work if caller is None else self.callers.watch(caller, work)
 
