@@ -12,7 +12,6 @@ from prometheus_client import CollectorRegistry
 
 from wukong.api.access.auth import (
     ALL_RESOURCES,
-    ANY_RESOURCE,
     FORBIDDEN,
     FORBIDDEN_CODE,
     LOGIN_PATH,
@@ -82,7 +81,7 @@ class ManagerAccess:
             may_change = visitor.may_write or visitor.is_moderator
             is_own_page = self._console.is_from_console(request)
         else:
-            may_change = may_write(user, ALL_RESOURCES if operation.for_admins else ANY_RESOURCE)
+            may_change = may_write(user, ALL_RESOURCES if operation.for_admins else operation.resource)
             is_own_page = request.content_type == JSON and is_same_origin(request)
         if not may_change:
             return responses.error_response(FORBIDDEN, code=FORBIDDEN_CODE)

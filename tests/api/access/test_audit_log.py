@@ -7,6 +7,7 @@ from typing import cast
 
 import pytest
 
+from tests.api.accounts import logins, signed
 from tests.api.calls import OWN_TOKEN, Api, FakeNodes
 from tests.support.routes import RECORDED_OPERATIONS
 from tests.support.stack import NODE_ID, START_MS, FakeClock, Stack
@@ -15,10 +16,12 @@ from wukong.api.access.auth import OperatorTokens
 from wukong.api.admin.backup import BackupRoutes, Backups
 from wukong.api.http.route import routes_of
 from wukong.api.options import ApiOptions
+from wukong.api.users import revocations
 from wukong.errors import Unavailable
 
 TOKEN = "s3cret"
 LUNCH = {"channel_id": "lunch", "channel_type": 2}
+BINDING = {"uid": "ann", "plugin_no": "helper"}
 
 
 def lines(changes: AuditLog) -> list[tuple[str, str, str, int]]:
@@ -66,6 +69,47 @@ async def test_changes_of_operators_are_recorded_and_requests_of_back_ends_are_n
         caplog.messages
     )
     assert "hidden" not in json.dumps(shown) + caplog.text
+
+
+@pytest.mark.parametrize(
+    ("who", "path", "body"),
+    [
+        *(
+            (who, path, body)
+            for who in ("backendToken", "managerToken")
+            for path, body in (
+                ("/user/revoke_tokens", {"uid": "ann"}),
+                ("/user/send_ban", {"uid": "ann", "send_ban": 1}),
+                ("/channel/send_ban", {**LUNCH, "send_ban": 1}),
+                ("/user/systemuids_add", {"uids": ["ann"]}),
+                ("/user/systemuids_remove", {"uids": ["ann"]}),
+                ("/conn/kick", {"uid": "ann", "conn_id": 1}),
+                ("/conn/remove", {"uid": "ann", "conn_id": 1}),
+            )
+        ),
+        *(
+            (who, path, body)
+            for who in ("managerToken", "boss")
+            for path, body in (
+                ("/plugin/bind", BINDING),
+                ("/plugin/unbind", BINDING),
+                ("/user/update_plugin_no", BINDING),
+                ("/pluginconfig/filter", {"node_id": NODE_ID}),
+                ("/plugin/uninstall", {"plugin_no": "filter"}),
+            )
+        ),
+    ],
+)
+async def test_changes_of_access_and_plugins_are_recorded_with_every_token(
+    stack: Stack, monkeypatch: pytest.MonkeyPatch, who: str, path: str, body: dict[str, object]
+) -> None:
+    monkeypatch.setattr(revocations, "_WAIT_LIMIT_S", 0)
+    changes, operators = AuditLog(NODE_ID, None, stack.clock), OperatorTokens()
+    # The API's port accepts the login of an account only if there is no managerToken.
+    operators.set_tokens([] if who == "boss" else ["managerToken"], OWN_TOKEN, [], ["backendToken"])
+    async with Api(stack, ApiOptions(operators=operators, audit_log=changes), logins=logins()) as api:
+        await api.call("POST", path, body, headers={"token": who, "Authorization": signed(username=who)})
+    assert [(each.who, each.what, each.of) for each in changes.newest(9)] == [(who, path, body)]
 
 
 async def test_read_requests_are_not_recorded(stack: Stack) -> None:

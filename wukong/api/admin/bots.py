@@ -43,6 +43,9 @@ _UID_EMPTY = "uid is empty"
 _PAGE = 100
 _NS_PER_MS = 1_000_000
 _EXAMPLE = {"uid": "helper", "url": "http://127.0.0.1:8000/answer"}
+_EXAMPLE_BINDING = {"uid": "helper", "plugin_no": "wk.plugin.ai-example"}
+_BIND = "pluginUserAdd"
+"""The resource whose write permission lets an account bind plugins."""
 
 
 class BotBody(msgspec.Struct, forbid_unknown_fields=True):
@@ -228,13 +231,13 @@ class BotRoutes:
         ]
         return sorted(bindings, key=lambda plugin: plugin.created_at, reverse=True)
 
-    @post("/plugin/bind", example={"uid": "helper", "plugin_no": "wk.plugin.ai-example"}, for_back_ends=False)
+    @post("/plugin/bind", example=_EXAMPLE_BINDING, for_back_ends=False, is_audited=True)
     async def bind_to_plugin(self, body: PluginBindingBody, request: web.Request) -> Ok:
         """Let a plugin answer for a user."""
-        require_permission(self._permits(request, "pluginUserAdd"))
+        require_permission(self._permits(request, _BIND))
         return await self.update_plugin_no(body)
 
-    @post("/plugin/unbind", example={"uid": "helper", "plugin_no": "wk.plugin.ai-example"}, for_back_ends=False)
+    @post("/plugin/unbind", example=_EXAMPLE_BINDING, for_back_ends=False, is_audited=True)
     async def unbind(self, body: PluginBindingBody, request: web.Request) -> Ok:
         """Stop a plugin from answering for a user."""
         require_permission(self._permits(request, "pluginUserDelete"))
@@ -242,10 +245,9 @@ class BotRoutes:
         await self._bots.unbind(body.uid, body.plugin_no)
         return OK
 
-    @post("/user/update_plugin_no", example={"uid": "helper", "plugin_no": "wk.plugin.ai-example"}, for_back_ends=False)
+    @post("/user/update_plugin_no", example=_EXAMPLE_BINDING, for_back_ends=False, is_audited=True, resource=_BIND)
     async def update_plugin_no(self, body: PluginBindingBody) -> Ok:
-        """Let a plugin answer for a user. This is the same as /plugin/bind, but available to backends."""
-        # As in WuKongIM, this route does not check permissions.
+        """Let a plugin answer for a user. Unlike /plugin/bind, this needs no login on a server without tokens."""
         _require_plugin_and_uid(body)
         await self._bots.bind_to_plugin(body.uid, body.plugin_no)
         return OK

@@ -320,12 +320,12 @@ class ConnectionRoutes:
     async def _handle_connz(self, args: dict[str, Any]) -> bytes:
         return msgspec.json.encode(await self._local.page(msgspec.convert(args, ConnectionsQuery)))
 
-    @post("/conn/kick", example=_EXAMPLE)
+    @post("/conn/kick", example=_EXAMPLE, is_audited=True)
     async def kick(self, body: ConnectionBody) -> Ok:
         """Log a client out and close its connection."""
         return await self._close(body, "kick")
 
-    @post("/conn/remove", example=_EXAMPLE)
+    @post("/conn/remove", example=_EXAMPLE, is_audited=True)
     async def remove(self, body: ConnectionBody) -> Ok:
         """Close a connection; the client may reconnect."""
         return await self._close(body, "remove")

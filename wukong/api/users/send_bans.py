@@ -87,6 +87,7 @@ class SendBans:
         strict=True,
         other={409: Refusal},
         coded_errors=(400, 503),
+        is_audited=True,
     )
     async def set_user_ban(self, body: UserSendBanBody) -> UserSendBanShape:
         """Stop a user from sending in all channels, or allow it again. They can still log in and receive."""
@@ -110,6 +111,7 @@ class SendBans:
         strict=True,
         other={404: Refusal, 409: Refusal},
         coded_errors=(400, 503),
+        is_audited=True,
     )
     async def set_channel_ban(self, body: ChannelSendBanBody) -> ChannelSendBanShape:
         """Set or lift a channel's send ban.

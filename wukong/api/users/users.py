@@ -155,7 +155,7 @@ class Users:
         built_in = self._slots.settings.system_uid
         return [uid for uid in system_uids(self._slots.local_slot_state(_SYSTEM_SLOT)) if uid != built_in] or None
 
-    @post("/user/systemuids_add", example=_NEWS)
+    @post("/user/systemuids_add", example=_NEWS, is_audited=True)
     async def add_system_uids(self, body: UidsBody) -> Ok:
         """Make users system accounts."""
         uids = await _check_system_uids(body.uids)
@@ -167,7 +167,7 @@ class Users:
             await self._slots.execute_in_slot(_SYSTEM_SLOT, UpdateSystemUids(OP_ADD, uids))
         return OK
 
-    @post("/user/systemuids_remove", example=_NEWS)
+    @post("/user/systemuids_remove", example=_NEWS, is_audited=True)
     async def remove_system_uids(self, body: UidsBody) -> Ok:
         """Make system accounts ordinary users again.
 

@@ -105,7 +105,7 @@ class PluginRoutes:
             int(RECEIVE in info.methods),
         )
 
-    @post("/pluginconfig/{plugin}", for_back_ends=False)
+    @post("/pluginconfig/{plugin}", for_back_ends=False, is_audited=True)
     async def configure(self, body: ConfigBody, request: web.Request) -> Ok:
         """Set a plugin's configuration on all nodes."""
         require_permission(self._permits(request, "pluginConfigUpdate"))
@@ -115,14 +115,14 @@ class PluginRoutes:
         await self._admin.configure(check_id(request.match_info["plugin"]), config)
         return OK
 
-    @post("/plugin/uninstall", for_back_ends=False)
+    @post("/plugin/uninstall", for_back_ends=False, is_audited=True)
     async def uninstall(self, body: UninstallBody, request: web.Request) -> Ok:
         """Stop a plugin on one node and delete its file."""
         require_permission(self._permits(request, "pluginUninstall"))
         await self._admin.remove(self._nodes.resolve(body.node_id), body.plugin_no)
         return OK
 
-    @for_methods(METHODS, "/plugins/{plugin}/{path:.*}", for_back_ends=False)
+    @for_methods(METHODS, "/plugins/{plugin}/{path:.*}", for_back_ends=False, for_admins=True)
     async def call(self, request: web.Request) -> dict[str, Any] | web.Response:
         """Forward a request to a plugin's own endpoint, and return its response."""
         return await self.forward(request, request.match_info["plugin"], "/" + request.match_info["path"])
