@@ -146,6 +146,8 @@ async def test_new_blocks_have_a_limit_per_day_that_repeats_do_not_use_up(api: A
         "msg": "daily limit reached: you can block 100 users in 24 hours; try again in 23 h 0 min",
         "retry_after_ms": DAY_MS - HOUR_MS,
     }
+    forwarded = {"uid": "a", "call": "block", "grants": ["block"], "body": {"uid": "late"}}
+    assert (await api.call("POST", "/user/call", forwarded)).headers["retry-after"] == str(23 * 3_600)
     assert await a.call("block", uid="first") == await user(api, "b").call("block", uid="late") == OK
     api.stack.clock.ms += DAY_MS - HOUR_MS
     assert await a.call("block", uid="late") == OK
