@@ -492,6 +492,7 @@ async def test_pre_send_hooks_check_whole_answers() -> None:
         ]
         assert env.events == []
     assert {(each.from_uid, each.channel_id, each.device_flag) for each in asked.requests} == {("helper", "lunch", 99)}
+    assert not any(b"from_backend" in each.body for each in asked.requests)
 
 
 @pytest.mark.slow

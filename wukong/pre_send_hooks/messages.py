@@ -36,7 +36,12 @@ class QuestionBody(MessageBody, frozen=True, gc=False, kw_only=True):
     """The JSON body that a pre-send hook receives."""
 
     device_id: Annotated[str, "Id of the sending device; empty for messages sent through the API"]
-    device_flag: Annotated[int, "0 app, 1 web, 2 PC, 99 the API"]
+    device_flag: Annotated[int, "0 app, 1 web, 2 PC, 99 the API, edits and reactions. A client can also log in with 99"]
+    from_backend: Annotated[
+        bool | msgspec.UnsetType,
+        "true for /message/send, /message/sendbatch and /message/update; otherwise omitted, also for forwarded user "
+        "calls. Only the server sets it",
+    ] = msgspec.UNSET
     edited: Annotated[
         bool | msgspec.UnsetType, "true if `payload` is the new payload of an edited message; otherwise omitted"
     ] = msgspec.UNSET

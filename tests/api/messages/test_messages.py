@@ -301,6 +301,14 @@ async def test_pre_send_hooks_check_messages_except_answers_to_a_hook_or_webhook
     assert ([each.payload for each in stack.messages(G)], messages.sent_count) == ([b"***", b"hi"], 2)
 
 
+async def test_a_message_of_a_plugin_or_the_console_is_not_marked_as_the_back_ends(stack: Stack) -> None:
+    hooks, client = PreSendHooks(stack.clock), FakeHookClient()
+    hooks.add(PreSendHook("filter", client, stack.clock, includes_api=True))
+    messages = Messages(stack.use_cases.slots, pre_send_hooks=hooks)
+    await messages.send(channel_id="g", channel_type=2, from_uid="a", payload=b"hi", flags=0)
+    assert [b"from_backend" in each.body for each in client.requests] == [False]
+
+
 @pytest.mark.parametrize("fields", [{"header": COMMAND}, {"device_id": "____device"}])
 async def test_in_v3_a_sender_who_is_muted_while_a_hook_runs_stores_nothing(fields: dict[str, Any]) -> None:
     async def mute_sender(request: HookRequest) -> HookResult:

@@ -100,6 +100,38 @@ async def test_messages_of_the_api_are_checked_if_configured(
         assert (await api.post("/message/send", command))["data"]["reason"] == 13
 
 
+@pytest.mark.parametrize("workers", [0, 1])
+async def test_only_the_sends_and_edits_of_the_back_end_are_marked_as_such(
+    own_server: Servers, back_end: HookEndpoint, workers: int
+) -> None:
+    def take_marks() -> list[object]:
+        marks = [request.body.get("from_backend", "absent") for request in back_end.requests]
+        back_end.requests.clear()
+        return marks
+
+    server = await started(own_server, {"url": back_end.url, "from": "all"}, workers=workers)
+    async with open_api(server.http_url) as api, open_clients(server) as clients:
+        await api.create("room", ["alice"])
+        room, content = {"channel_id": "room", "channel_type": 2}, {"payload": "aGk="}
+        for kind in Kind:
+            alice = await clients.connect("alice", kind, device_flag=99)
+            message = {**room, "message_id": str((await alice.send("room", b"hi")).message_id)}
+        for call, body in (
+            ("edit", {**content, "version": "0", "epoch": "0", "request_id": "1"}),
+            ("react", {"emoji": "a text"}),
+        ):
+            await api.post("/user/call", {"uid": "alice", "call": call, "body": message | body, "from_backend": True})
+        assert take_marks() == ["absent"] * (len(Kind) + 2)
+
+        for version, uid in enumerate(("alice", ""), start=1):
+            edit = {"expected_version": str(version), "expected_content_epoch": "0", "request_id": f"by {uid}"}
+            await api.post("/message/update", {**message, **edit, **content, "login_uid": uid})
+        await api.send("alice", "room", b"hi")
+        await api.post("/message/send", {**content, "subscribers": ["b"], "header": {"sync_once": 1}})
+        await api.post("/message/sendbatch", {**content, "from_uid": "alice", "subscribers": ["b"]})
+        assert take_marks() == [True] * 5
+
+
 async def test_the_hook_is_not_called_for_messages_that_its_back_end_sends(
     own_server: Servers, back_end: HookEndpoint
 ) -> None:

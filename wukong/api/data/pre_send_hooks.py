@@ -23,7 +23,9 @@ class _Text(msgspec.Struct, frozen=True, kw_only=True):
     content: str
 
 
-async def run_pre_send_hooks(hooks: PreSendHooks, command: SendMessage, channel_id: str) -> Decision:
+async def run_pre_send_hooks(
+    hooks: PreSendHooks, command: SendMessage, channel_id: str, *, from_backend: bool
+) -> Decision:
     """Ask the pre-send hooks whether to store, change or refuse a message from the API, a plugin or the console.
 
     channel_id: as it is in the request. Raises Unavailable if a hook that must answer does not.
@@ -38,6 +40,7 @@ async def run_pre_send_hooks(hooks: PreSendHooks, command: SendMessage, channel_
         no_persist=int(bool(command.flags & NO_PERSIST)),
         sync_once=int(bool(command.flags & SYNC_ONCE)),
         payload=command.payload,
+        from_backend=from_backend or msgspec.UNSET,
         channel=command.channel,
         is_cmd=command.is_cmd,
     )
@@ -45,7 +48,7 @@ async def run_pre_send_hooks(hooks: PreSendHooks, command: SendMessage, channel_
 
 
 async def run_hooks_for_edit(
-    hooks: PreSendHooks, state: State, channel: ChannelId, message: Message, payload: bytes
+    hooks: PreSendHooks, state: State, channel: ChannelId, message: Message, payload: bytes, *, from_backend: bool
 ) -> bytes:
     """Let the hooks check the new payload of a message as if its author sent it now. Returns the payload to store.
 
@@ -61,6 +64,7 @@ async def run_hooks_for_edit(
         no_persist=0,
         sync_once=0,
         payload=payload,
+        from_backend=from_backend or msgspec.UNSET,
         edited=True,
         edited_seq=message.message_seq,
         channel=channel,
