@@ -107,7 +107,7 @@ def test_an_app_for_a_release_compiles_with_it_and_with_todays_package(project: 
 
 
 def test_the_apps_use_every_released_type_that_is_not_generated() -> None:
-    imports = re.findall(r"import \{([^}]*)\}", "".join(each.read_text() for each in APPS.glob("app-*")))
+    imports = re.findall(r"import (?:type )?\{([^}]*)\}", "".join(each.read_text() for each in APPS.glob("app-*")))
     used = set(re.findall(r"\w+", " ".join(imports)))
     exported = {name for entry in ENTRIES for name in exported_types(package_of(NEWEST) / f"{entry}.d.ts")}
     assert {"Message", "SearchPage", "Access", "Texts", "MessageMenuEvent", "ChatRow"} <= exported <= used
