@@ -46,12 +46,13 @@ async def test_a_call_has_the_headers_as_metadata() -> None:
     took: list[tuple[bytes, dict[str, Any]]] = []
     # The first is a success with 128 KiB of data.
     answers = [b"\x08\x01\x12\x80\x80\x08" + bytes(128 << 10), b"\x08\x00"]
+    code = grpc.StatusCode.INTERNAL
 
     def take(request: bytes, context: Any) -> bytes:
         took.append((request, dict(context.invocation_metadata())))
         context.set_trailing_metadata([("debug", "x" * 100_000)])
         if not answers:
-            context.abort(grpc.StatusCode.INTERNAL, "a text of the back end")
+            context.abort(code, "a text of the back end")
         return answers.pop(0)
 
     backend = grpc.server(futures.ThreadPoolExecutor(1))
@@ -69,6 +70,12 @@ async def test_a_call_has_the_headers_as_metadata() -> None:
         with pytest.raises(DeliveryFailed, match=r"^gRPC INTERNAL$") as failure:
             await sent.post("msg.notify", b"[]", {})
         assert failure.value.outcome is Outcome.REFUSED, "by a handler that failed"
+        assert not failure.value.is_overload
+        code = grpc.StatusCode.RESOURCE_EXHAUSTED
+        for size_bytes, is_overload in ((2, True), (5 << 20, False)):
+            with pytest.raises(DeliveryFailed, match="RESOURCE_EXHAUSTED") as failure:
+                await sent.post("msg.notify", bytes(size_bytes), {})
+            assert failure.value.is_overload == is_overload, "the server itself rejects the large request"
     finally:
         await sent.close()
         backend.stop(None).wait()

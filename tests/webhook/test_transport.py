@@ -137,6 +137,17 @@ async def test_only_status_429_reports_an_overload(
     assert failure.value.is_overload == (status == 429)
 
 
+async def test_an_overload_tells_how_long_the_back_end_asks_to_wait() -> None:
+    async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"[]")
+        writer.write(b"HTTP/1.1 429 Too Many Requests\r\nretry-after: 7\r\nContent-Length: 0\r\n\r\n")
+
+    async with transport_to(answer) as (client, _):
+        with pytest.raises(DeliveryFailed) as failure:
+            await client.post("msg.notify", b"[]", {})
+    assert failure.value.retry_after_s == 7
+
+
 PAGE = b"<!doctype html><title>Log in</title>"
 
 

@@ -14,7 +14,7 @@ from wukong.webhook.transport import DeliveryFailed, Outcome
 METHOD = "/wkhook.WebhookService/SendWebhook"
 CALL_TIMEOUT_S = 10.0
 # The default of gRPC, and so of WuKongIM.
-RESPONSE_LIMIT_BYTES = 4 * MIB
+RESPONSE_LIMIT_BYTES = _REQUEST_LIMIT_BYTES = 4 * MIB
 _SUCCESS = 1
 # Any other code comes from the back end itself, for example from a handler that failed.
 _OUTCOMES = {
@@ -54,12 +54,16 @@ class GrpcTransport:
         if not await self._connect():
             raise DeliveryFailed("cannot connect to the backend (gRPC UNAVAILABLE)", Outcome.UNREACHABLE)
         metadata = tuple((name.lower(), value) for name, value in headers.items())
+        request = encode_request(event, body)
         try:
-            answer = await self._call(encode_request(event, body), timeout=CALL_TIMEOUT_S, metadata=metadata)
+            answer = await self._call(request, timeout=CALL_TIMEOUT_S, metadata=metadata)
         except self._error as error:
             code = getattr(error, "code", lambda: None)()
             name = getattr(code, "name", "error")
-            raise DeliveryFailed(f"gRPC {name}", _OUTCOMES.get(name, Outcome.REFUSED)) from error
+            # The equivalent of status 429, except that servers also answer it to a request that is too large.
+            is_overload = name == "RESOURCE_EXHAUSTED" and len(request) <= _REQUEST_LIMIT_BYTES
+            outcome = _OUTCOMES.get(name, Outcome.REFUSED)
+            raise DeliveryFailed(f"gRPC {name}", outcome, is_overload=is_overload) from error
         if decode_status(answer) != _SUCCESS:
             raise DeliveryFailed("the backend's gRPC response does not have the status Success", Outcome.REFUSED)
 

@@ -25,7 +25,8 @@ _UNUSED_LIMIT_LINES: Final = 256
 _STATUS = re.compile(rb"HTTP/([\d.]+) +(\d{3})\b")
 _HEADERS_END = re.compile(rb"\n\r?\n")
 _USED_HEADER = re.compile(
-    rb"\n(connection|location|content-(?:length|type|encoding)|transfer-encoding)[ \t]*:([\t -~\x80-\xff]{0,8000})\r?$",
+    rb"\n(connection|location|content-(?:length|type|encoding)|transfer-encoding|retry-after)"
+    rb"[ \t]*:([\t -~\x80-\xff]{0,8000})\r?$",
     re.IGNORECASE | re.MULTILINE,
 )
 
