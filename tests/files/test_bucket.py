@@ -146,6 +146,39 @@ async def test_an_error_with_status_200_confirms_no_upload_and_no_deletion(serve
     assert [each.method for each in stand_in.requests] == ["PUT", "DELETE", "DELETE", "DELETE"]
 
 
+def confirm(text: str) -> Handler:
+    async def answer(request: web.BaseRequest) -> web.Response:
+        await accept(request)
+        return web.Response(text=text, headers=STORED)
+
+    return answer
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        '<?xml version="1.0" encoding="UTF-8"?>\n',
+        '\n <?xml version="1.0"?><Err',
+        "<!DOCTYPE html><title>Maintenance</title><p>Back soon",
+        "<h1>Maintenance</h1>",
+        "\ufeff<h1>Maintenance</h1><br>",
+        '<html xmlns="http://www.w3.org/1999/xhtml"><body>Log in</body></html>',
+    ],
+)
+async def test_a_page_or_cut_off_xml_with_status_200_confirms_nothing(serve: Serve, text: str) -> None:
+    store = (await serve(confirm(text))).store
+    with pytest.raises(StoreError, match="did not come from an S3 service"):
+        await put(store, b"abc")
+    with pytest.raises(StoreError, match="did not come from an S3 service"):
+        await store.delete(new_id())
+
+
+@pytest.mark.parametrize("text", ["", " \r\n ", "OK", ' <?xml version="1.0"?>\n<PutObjectResponse/>\n'])
+async def test_a_confirmation_may_have_a_body(serve: Serve, text: str) -> None:
+    store = (await serve(confirm(text))).store
+    await store.delete(await put(store, b"abc"))
+
+
 async def test_a_full_store_says_so(serve: Serve) -> None:
     with pytest.raises(StoreFull):
         await put((await serve(refuse(507, "XMinioStorageFull"))).store, b"x")

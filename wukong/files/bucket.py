@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
 from contextlib import aclosing, asynccontextmanager, suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING, Final, Literal
+from xml.etree import ElementTree
 
 import aiohttp
 import obstore
@@ -163,6 +164,8 @@ class BucketStore:
             # S3 can fail after it has sent the status 200. Amazon's own clients treat that as the status 500.
             if "<Error" in (text := await _read_text(response)):
                 raise _Refused(500, text)
+            if _is_page_or_fragment(text.strip()):
+                raise aiohttp.ClientPayloadError
             return response
 
     def _open_session(self) -> aiohttp.ClientSession:
@@ -296,6 +299,14 @@ async def _read_text(response: aiohttp.ClientResponse) -> str:
     except asyncio.IncompleteReadError as end:
         data = end.partial
     return data.decode(errors="replace")
+
+
+def _is_page_or_fragment(text: str) -> bool:
+    """Whether a body is a proxy's HTML page or cut-off XML. S3 confirms without a body, but some stores send one."""
+    try:
+        return not ElementTree.fromstring(text).tag.endswith(("Response", "Result"))
+    except ElementTree.ParseError:
+        return text.removeprefix("\ufeff").startswith("<")
 
 
 class _Body:
