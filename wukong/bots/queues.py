@@ -3,10 +3,15 @@
 import asyncio
 from collections import deque
 from dataclasses import dataclass, field
+from typing import Final
 
 from wukong.bots.answer import Answer
+from wukong.bots.request_limit import RequestLimit
 from wukong.channel.schema.ids import ChannelId
 from wukong.util.poison import PoisonDetector, Suspect
+
+SLOW_ATTEMPT_S: Final = 30.0
+"""An attempt that fails after this long has probably timed out, here or at a proxy in front of the program."""
 
 
 @dataclass(eq=False)
@@ -20,17 +25,24 @@ class ChatQueue:
     """The question to send next: the first one, or while that one keeps failing, another one in turn with it."""
     first: Suspect = field(default_factory=Suspect)
     """The failures of the first question."""
+    recovered_count: int = 0
+    """The bot's `recovered_count` at the last of these failures."""
     timer: asyncio.TimerHandle | None = None
     attempt: asyncio.Task[None] | None = None
     """The task that is sending a question."""
     attempt_id: int = 0
     """The question of the last attempt."""
+    attempt_started_s: float = 0.0
+
+    @property
+    def is_attempt_slow(self) -> bool:
+        return asyncio.get_running_loop().time() - self.attempt_started_s >= SLOW_ATTEMPT_S
 
 
 class BotQueues:
     """In-memory queues of the messages that one bot has to answer in the led slots, and its program's retry state."""
 
-    def __init__(self, uid: str) -> None:
+    def __init__(self, uid: str, requests_limit_count: int) -> None:
         self.uid = uid
         # The last question that was read, by slot.
         self.read_upto: dict[int, int] = {}
@@ -43,10 +55,13 @@ class BotQueues:
         # again, because a model would be paid twice.
         self.unstored: dict[int, Answer] = {}
         self.waiting_count = self.in_flight = 0
-        # Failed attempts in a row to reach the program. During an outage `retry_timer` allows one request at a time.
+        self.limit = RequestLimit(requests_limit_count)
+        # Failed attempts in a row to reach the program. No request is sent while `retry_timer` runs.
         self.unreachable_count = 0
         self.retry_timer: asyncio.TimerHandle | None = None
         self.poison = PoisonDetector()
+        # Questions that were answered after they had failed.
+        self.recovered_count = 0
         self.last_error = ""
         self.failing_since = 0.0
 
@@ -69,6 +84,12 @@ class BotQueues:
             queue.first = Suspect()
         queue.index = 0
         self.waiting_count -= 1
+
+    def was_queued(self, queue: ChatQueue, request: int) -> bool:
+        """Whether an attempt that has just failed seems to have timed out in the queue of an overloaded program.
+
+        If the program has answered a later request, it has no such queue, and only hangs on this question."""
+        return queue.is_attempt_slow and not self.poison.has_accepted_since(Suspect(failed_at=request))
 
     def discard_slot(self, slot: int) -> None:
         """Remove the questions of a slot that this node no longer leads."""

@@ -155,7 +155,7 @@ class Bots:
     def question_added(self, slot: int, uid: str) -> None:
         """Called when a message was queued for a bot: schedules its answer, if this node leads the slot."""
         if slot in self._led_slots:
-            bot = self._bots.setdefault(uid, BotQueues(uid))
+            bot = self._bots.setdefault(uid, BotQueues(uid, REQUESTS_LIMIT_COUNT))
             bot.unread_slots[slot] = None
             asyncio.get_running_loop().call_soon(self._schedule, bot)
             asyncio.get_running_loop().call_soon(self._discard_excess, bot, slot)
@@ -215,14 +215,16 @@ class Bots:
             self._read(bot, slot)
             # In steps, because there may be very many.
             asyncio.get_running_loop().call_soon(self._schedule, bot)
-        requests_limit = 1 if bot.unreachable_count else REQUESTS_LIMIT_COUNT
-        while bot.ready and bot.retry_timer is None and bot.in_flight < requests_limit:
+        while bot.ready and bot.retry_timer is None and bot.in_flight < bot.limit.count:
             queue = next(iter(bot.ready))
             del bot.ready[queue]
             bot.in_flight += 1
             queue.attempt_id = queue.ids[queue.index]
+            queue.attempt_started_s = asyncio.get_running_loop().time()
             queue.attempt = self._start_task(queue.slot, self._answer(bot, queue))
             queue.attempt.add_done_callback(partial(self._on_answered, bot, queue))
+        if bot.ready and bot.retry_timer is None:
+            bot.limit.raise_later(partial(self._schedule, bot))
         if not (bot.queues or bot.unread_slots or bot.in_flight) and self._bots.get(bot.uid) is bot:
             del self._bots[bot.uid]
 
@@ -321,6 +323,10 @@ class Bots:
                 queue.index = 0
             if not fault.is_response or queue.first.failures < ATTEMPTS_LIMIT_COUNT:
                 self._record_outage(bot, str(fault))
+                if bot.was_queued(queue, request):
+                    bot.limit.record_timeout()
+                else:
+                    bot.limit.record_refusal(bot.in_flight - 1)
         except AlreadyAnswered:
             bot.finish(queue)
         except ReplyRefused as fault:
@@ -330,6 +336,8 @@ class Bots:
             bot.finish(queue)
         except BadResponse as fault:
             drop_tracebacks(fault)
+            if queue.first.failures < ATTEMPTS_LIMIT_COUNT and bot.was_queued(queue, request):
+                bot.limit.record_timeout()
             await self._record_failure(bot, queue, reply, str(fault))
             self._show_failure(bot, queue, question.id)
         except WukongError:
@@ -338,7 +346,7 @@ class Bots:
         else:
             self.counts[outcome] += 1
             if not answer.is_broken:
-                self._record_success(bot, request)
+                self._record_success(bot, queue, request)
             bot.finish(queue)
 
     async def _receive(self, bot: BotQueues, slot: int, answer: Answer) -> None:
@@ -404,12 +412,15 @@ class Bots:
             finally:
                 answer.has_begun = response.has_begun
 
-    def _record_success(self, bot: BotQueues, request: int) -> None:
+    def _record_success(self, bot: BotQueues, queue: ChatQueue, request: int) -> None:
         bot.unreachable_count, bot.failing_since, bot.last_error = 0, 0.0, ""
         if bot.retry_timer is not None:
             bot.retry_timer.cancel()
             bot.retry_timer = None
+        bot.limit.record_success()
         bot.poison.record_success(request)
+        if queue.first.failures and not queue.index:
+            bot.recovered_count += 1
 
     def _has_master_session(self, uid: str) -> bool:
         """Whether a bot's user is logged in with a master device, in which case the program does not answer.
@@ -446,7 +457,7 @@ class Bots:
         self._record_error(bot, why)
         first, others, is_given_up = queue.first, len(queue.ids) - 1, False
         if not queue.index:
-            bot.poison.record_failure(first)
+            self._count_failure(bot, queue)
             limit = ATTEMPTS_LIMIT_COUNT if first.faults > 1 else LONE_ATTEMPTS_LIMIT_COUNT
             is_given_up = first.faults >= UNAVAILABLE_LIMIT_COUNT if is_unavailable else first.failures >= limit
         if not is_given_up:
@@ -470,6 +481,16 @@ class Bots:
             )
         self.counts[FAILED] += 1
         bot.finish(queue)
+
+    def _count_failure(self, bot: BotQueues, queue: ChatQueue) -> None:
+        """Count a failure of a chat's first question, but clear its faults if the program seems overloaded."""
+        # An overloaded program also fails on questions that it answers later, whatever its error looks like.
+        is_overloaded = bot.recovered_count > queue.recovered_count
+        queue.recovered_count = bot.recovered_count
+        # Repeating slow failures that often would use up the program's concurrent requests.
+        if is_overloaded and not queue.is_attempt_slow and queue.first.failures < LONE_ATTEMPTS_LIMIT_COUNT:
+            queue.first.faults = 0
+        bot.poison.record_failure(queue.first)
 
     def _record_error(self, bot: BotQueues, why: str, consequence: str = "trying again") -> None:
         bot.last_error = why
