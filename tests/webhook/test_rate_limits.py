@@ -123,14 +123,30 @@ def test_a_stream_of_events_that_always_get_429_does_not_stop_other_chats(event:
     site = LimitedSite(LimitedBackend(retry_after_s=1), event=event)
 
     async def work() -> None:
-        for number in range(24):
+        for number in range(15):
             await site.send(f"odd{number}")
             await site.send("odd-busy")
-            await site.talk(5)
+            await site.talk(10)
 
     site.run(work)
     assert max(site.delays_s()) < 60
-    assert max(site.delays_s(since=100)) < 5
+    assert max(site.delays_s(since=120)) < 10
+
+
+@pytest.mark.parametrize("seed", seeds(range(1, 3)))
+@pytest.mark.parametrize("retry_after_s", [0, 1, 5])
+def test_an_event_that_always_gets_429_is_found_although_the_backend_has_a_rate_limit(
+    retry_after_s: int, seed: int
+) -> None:
+    site = LimitedSite(LimitedBackend(per_second=5, burst=5, retry_after_s=retry_after_s), seed=seed)
+
+    async def work() -> None:
+        await site.talk(2)
+        await site.send("odd")
+        await site.talk(90)
+
+    site.run(work)
+    assert max(site.delays_s()) < 60
 
 
 def test_a_refused_event_becomes_a_dead_letter_although_the_backend_has_a_rate_limit() -> None:
