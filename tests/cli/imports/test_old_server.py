@@ -174,3 +174,25 @@ async def test_a_listing_without_creation_times_is_read_whole() -> None:
     data.talks = {f"u{n}": {} for n in range(1_234)}
     async with WithoutTimes(data) as fixture:
         assert len(await reader(fixture).all_users()) == 1_234
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+async def test_doubled_devices_end_no_listing_and_have_their_newest_token(nodes: int) -> None:
+    data = with_log(0)
+    data.devices = {(f"u{n}", 0): (f"t{n}", 0) for n in range(1_234)}
+    data.doubled_devices = {(f"u{n}", 0): "replaced" for n in range(0, 1_234, 100)}
+    async with old_server.OldServer(data, nodes=nodes) as fixture:
+        devices = await reader(fixture).all_devices() or []
+    assert sorted(devices) == sorted(Device(f"u{n}", 0, 0, hash_token(f"t{n}")) for n in range(1_234))
+
+
+async def test_no_doubled_channel_ends_a_listing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each pair of neighbors is doubled in turn, so that some are at the end of a page."""
+    monkeypatch.setattr(reading, "PAGE_ROWS", 20)
+    data = with_log(0)
+    data.members = {(2, f"g{n}"): [] for n in range(50)}
+    async with old_server.OldServer(data) as fixture:
+        old = reader(fixture)
+        for n in range(50):
+            data.doubled_channels = {(2, f"g{n}"), (2, f"g{n + 1}")}
+            assert len(await old.all_channels()) == 50, n

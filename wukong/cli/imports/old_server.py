@@ -6,6 +6,8 @@ header. The administrative routes may be missing: their methods then return None
 
 import time
 from collections.abc import AsyncIterator
+from itertools import pairwise
+from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import quote, unquote
 
@@ -107,6 +109,10 @@ class _Listed(msgspec.Struct, frozen=True, kw_only=True):
     readed_to_msg_seq: int = 0
     last_message_seq: int = 0
     created_at: Any = 0  # any: a number in listings with pages
+    updated_at: Any = 0  # any: a number for devices
+
+
+_row_key: Final = attrgetter("channel_id", "channel_type", "uid", "device_flag", "created_at")
 
 
 class _Listing(msgspec.Struct, frozen=True):
@@ -366,12 +372,20 @@ class OldServer:
 
     async def all_devices(self) -> list[Device] | None:
         """Return all device tokens as hashes, or None if the server does not list them."""
+        newest: dict[tuple[str, int], _Listed] = {}
         try:
-            rows = await self._list("/cluster/devices")
+            # Simultaneous requests give a device two rows, and the old server changes the one that it has cached. It
+            # shows both rows only in the listing of the node that answers, and otherwise only the older row.
+            nodes = [{"node_id": node.id} for node in await self._all_nodes() if node.online]
+            for query in nodes or [{}]:
+                for row in await self._list("/cluster/devices", **query):
+                    key = row.uid, row.device_flag
+                    newest[key] = max(row, newest.get(key, row), key=attrgetter("updated_at"))
         except ApiRefused as refusal:
             if refusal.http_status != 404:
                 raise
             return None
+        rows = newest.values()
         if not self.has_cluster_routes or any(row.token and not row.token.strip("*") for row in rows):
             return None  # masked tokens: this server is a Wukong, which never returns them
         return [Device(row.uid, row.device_flag, row.device_level, hash_token(row.token)) for row in rows if row.uid]
@@ -393,27 +407,28 @@ class OldServer:
             if row.channel_id.endswith(CMD_SUFFIX)
         ]
 
-    async def _list(self, path: str) -> list[_Listed]:
-        rows_by_content: dict[bytes, _Listed] = {}
+    async def _list(self, path: str, **query: int) -> list[_Listed]:
+        rows_by_key: dict[object, _Listed] = {}
         offset, limit = 0, PAGE_ROWS
         while True:
             position = {"offset_created_at": offset} if offset else {}
-            page = await self._request_optional(_Listing, path, limit=limit, **position)
+            page = await self._request_optional(_Listing, path, limit=limit, **position, **query)
             if page is not None and page.is_partial:
                 raise WukongError(
                     "the import cannot continue, because the old server has too many users or channels and returned "
                     f"only a partial list for {path}"
                 )
             rows = [] if page is None else page.data or []
-            previous_count = len(rows_by_content)
-            rows_by_content |= {msgspec.json.encode(row): row for row in rows}
-            if len(rows) < limit:
-                return list(rows_by_content.values())
-            # Rows with the same creation time may continue on the next page, so request that time again.
-            created_at = int(rows[-1].created_at or 0)
+            previous_count = len(rows_by_key)
+            rows_by_key |= {_row_key(row): row for row in rows}
+            has_new_rows = len(rows_by_key) > previous_count
+            # A short page need not be the last one, because the old server removes doubled rows from a full page.
+            if len(rows) < limit and not has_new_rows:
+                return list(rows_by_key.values())
+            created_at = _start_of_next_page(rows)
             offset = created_at + 1 if created_at else offset
             # Without that time, or if a whole page has the same, only a longer page reaches the next rows.
-            if not created_at or len(rows_by_content) == previous_count:
+            if not created_at or not has_new_rows:
                 limit *= 2
 
     async def _request_optional(self, into: type[T], path: str, **query: Any) -> T | None:
@@ -429,6 +444,17 @@ class OldServer:
             return None
         self.has_cluster_routes = True
         return response
+
+
+def _start_of_next_page(rows: list[_Listed]) -> int:
+    """Return the creation time of the row with which the next page of a listing begins; 0 if rows have no such time.
+
+    Simultaneous requests index a channel under two times, and a page that begins between these silently lacks rows.
+    The pages therefore overlap, and the next one begins at the longest pause in the third quarter of this page.
+    """
+    times = [int(row.created_at or 0) for row in rows]
+    neighbors = pairwise(times[len(times) // 2 : len(times) * 3 // 4])
+    return max(neighbors, key=lambda pair: pair[0] - pair[1], default=times[-1:])[-1]
 
 
 def _flags_by_channel(rows: list[_Listed]) -> dict[ChannelId, dict[str, bool]]:
