@@ -217,6 +217,9 @@ class OldServer:
     async def message(self, channel: ChannelId, seq: int) -> MessageRow | None:
         return next((row for row in await self._messages_after(channel, seq - 1, 1) if row.message_seq == seq), None)
 
+    async def has_messages(self, channel: ChannelId) -> bool:
+        return bool(await self._messages_after(channel, 0, 1))
+
     async def _messages_after(self, channel: ChannelId, seq: int, count: int) -> list[MessageRow]:
         # Any user may read channels other than person channels.
         login_uid, channel_id = ids.split_pair(channel.id) if channel.type == PERSON else (MANAGER_UID, channel.id)
@@ -345,9 +348,12 @@ class OldServer:
         listing = await self._request_optional(_Listing, "/cluster/channels", **channel_body(channel.id, channel.type))
         return _flags_by_channel((listing.data if listing else None) or []).get(channel, {})
 
-    async def all_logs(self) -> set[ChannelId]:
-        """Return the channels and command logs that have messages, including those in no user's conversation list."""
-        logs: set[ChannelId] = set()
+    async def all_logs(self) -> dict[ChannelId, int]:
+        """Return the channels and command logs with their last seq, including those in no user's conversation list.
+
+        The seq is 0 for an id that was only read, but also for a log whose leader is offline.
+        """
+        logs: dict[ChannelId, int] = {}
         # Each node lists the logs of the slots that it leads.
         for node in await self._all_nodes():
             if node.slot_leader_count and not node.online:
@@ -355,9 +361,9 @@ class OldServer:
                     f"node {node.id} of the old server is offline, and no other node lists its chats yet; start it"
                 )
             rows = await self._list(f"/cluster/nodes/{node.id}/channels") if node.online else []
-            logs.update(ChannelId(row.channel_type, row.channel_id) for row in rows if row.last_message_seq)
+            logs |= {ChannelId(row.channel_type, row.channel_id): row.last_message_seq for row in rows}
         # A message that was sent without `channel_type` is in a log of type 0, which the new server refuses.
-        return {log for log in logs if log.type}
+        return {log: seq for log, seq in logs.items() if log.type}
 
     async def _all_nodes(self) -> list[_Node]:
         if self._nodes is None:

@@ -69,7 +69,7 @@ class Importer(Transfer):
         self._flags: dict[ChannelId, dict[str, bool]] = {}
         self._had_flags = self.state.marked("flags")
         self._listed_channels: set[ChannelId] = set()
-        self._command_logs: list[ChannelId] = []
+        self._listed_seqs: dict[ChannelId, int] = {}
         self._had_lists = self.state.marked("lists")
         self._unfinished_logs = self.state.marked("unfinished")
         self._uids_without_cursors: set[str] = set()
@@ -114,9 +114,9 @@ class Importer(Transfer):
         if self.only_channels is not None:
             return
         await self._copy_system_accounts(await self.old.system_uids())
-        logs = await self.old.all_logs()
-        self.state.add_channels(filter(_is_copied, [*listed, *logs]))
-        self._command_logs = [log for log in logs if log.id.endswith(CMD_SUFFIX)]
+        logs = self._listed_seqs = await self.old.all_logs()
+        self.state.add_channels(filter(_is_copied, [*listed, *(log for log, seq in logs.items() if seq)]))
+        await process_concurrently(filter(_is_copied, logs), self._add_if_used)
         # Type 1 with a plain uid is a user's own record.
         self.state.add_users(channel.id for channel in listed if is_stray_channel(channel))
         self.state.add_users(await self.old.all_users())
@@ -124,6 +124,14 @@ class Importer(Transfer):
         self._lists_tokens = devices is not None
         self.state.set_devices(devices or ())
         self.state.add_users({device.uid for device in devices or ()})
+
+    async def _add_if_used(self, channel: ChannelId) -> None:
+        """Queue a channel that the old server lists as empty, unless its history confirms that."""
+        # After a refusal, the copy tries again and reports the failure.
+        with suppress(ApiRefused):
+            if self.state.has_channel(channel) or not await self.old.has_messages(channel):
+                return
+        self.state.add_channels([channel])
 
     def _keep_flags(self, channel: ChannelId, flags: dict[str, bool]) -> None:
         """Keep a channel's flags for its copy if one is set, or if an earlier pass has set one."""
@@ -217,7 +225,7 @@ class Importer(Transfer):
                     return
             doubts.append(Doubt("unstored_recipients", channel))
 
-        logs = [log for log in self._command_logs if log.type not in WITHOUT_RECIPIENTS]
+        logs = [log for log in self._listed_seqs if log.id.endswith(CMD_SUFFIX) and log.type not in WITHOUT_RECIPIENTS]
         await process_concurrently([log for log in logs if not self.state.has_channel(log)], check)
         return doubts
 
@@ -307,10 +315,15 @@ class Importer(Transfer):
     # -- comparing --
 
     def _compare_channel(self, old: CopiedChannel, new: LogSummary) -> ChannelReport:
-        """Compare with users' conversations too, because the old server can answer with too short a history."""
-        report, seq = super()._compare_channel(old, new), self.state.proven_seq(old.channel)
-        if report.is_equal and seq > old.seq:
-            return report._replace(fault=f"a conversation has message {seq}, but the history ended with {old.seq}")
+        """Compare with conversations and the listing too, because the old server can return too short a history."""
+        report = super()._compare_channel(old, new)
+        proofs = {
+            "a conversation": self.state.proven_seq(old.channel),
+            "the list of channels": self._listed_seqs.get(old.channel, 0),
+        }
+        for source, seq in proofs.items():
+            if report.is_equal and seq > old.seq:
+                return report._replace(fault=f"{source} has message {seq}, but the history ended with {old.seq}")
         return report
 
     def _with_doubts(self, report: Report, other_doubts: list[Doubt]) -> Report:
