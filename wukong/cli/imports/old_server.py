@@ -337,7 +337,7 @@ class OldServer:
         return [row.uid for row in await self._list("/cluster/users") if row.uid]
 
     async def all_channels(self) -> dict[ChannelId, dict[str, bool]]:
-        """Return the channels that the old server lists, with their `ban` and `disband` flags; no person channels.
+        """Return the channels that the old server lists, with their `ban` and `disband` flags.
 
         Type 1 with a plain uid is a user's own record. The listing omits channels that were created by adding a member.
         """

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.schema.ids import ChannelId, implicit_members, sorted_channel
 from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import (
     MAX_CONVERSATIONS,
@@ -231,14 +231,14 @@ class Importer(Transfer):
 
     async def _copy_record(self, channel: ChannelId) -> list[str] | None:
         """Copy a channel's members, denylist, allowlist and flags such as `ban`. Return the members, if known."""
+        flags = await self._flags_of(channel)
         if channel.type == PERSON and not is_stray_channel(channel):
-            # The lists and flags of a person channel belong to its two users.
+            # The lists of a person channel belong to its two users. The old server ignores flags of the reversed id.
+            if flags and channel == sorted_channel(channel.id, PERSON):
+                await self._put("/import/channel", **channel_fields(channel), flags=flags)
             return []
         members = await self._members(channel)
         denied, allowed = await self._lists(channel)
-        if channel not in self._listed_channels:
-            self._keep_flags(channel, await self.old.channel_flags(channel))
-        flags = self._flags_of(channel)
         await self._put("/import/channel", **channel_fields(channel), flags=flags, denied=denied, allowed=allowed)
         await self._add_members(channel, members or [])
         return members
@@ -254,7 +254,9 @@ class Importer(Transfer):
         self.state.set_mark("unknown_lists", channel, is_on=None in (denied, allowed))
         return denied, allowed
 
-    def _flags_of(self, channel: ChannelId) -> dict[str, bool] | None:
+    async def _flags_of(self, channel: ChannelId) -> dict[str, bool] | None:
+        if channel not in self._listed_channels:
+            self._keep_flags(channel, await self.old.channel_flags(channel))
         overrides, names = self.state.overrides(channel), ("large", "ban", "disband", "send_ban", "allow_stranger")
         overridden = {name: value for name in names if (value := getattr(overrides, name, None)) is not None}
         if not overridden and channel not in self._flags:
@@ -273,7 +275,7 @@ class Importer(Transfer):
         denied = allowed = flags = None
         if self._is_selected(record):
             denied, allowed = await self._lists(record)
-            flags = self._flags_of(record)
+            flags = await self._flags_of(record)
         if denied or allowed:
             self.state.mark("lists", [record])
         if denied or allowed or flags or record in self._had_lists:
