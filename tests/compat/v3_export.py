@@ -100,13 +100,16 @@ def two_nodes(directory: Path, change: Callable[[Rows], object] = len) -> list[s
 
 @contextlib.asynccontextmanager
 async def serving_history(
-    read: Callable[[Any], Iterable[Any] | str | None], lists: Callable[[str], list[Any] | None] | None = None
+    read: Callable[[Any], Iterable[Any] | str | None],
+    lists: Callable[[str], list[Any] | None] | None = None,
+    events: list[Any] | None = None,
 ) -> AsyncIterator[str]:
     """Serve /channel/messagesync and, with `lists`, /conversation/list. Yields the URL.
 
     read: the messages that a request's user sees; None refuses the user, and a text is an internal error. A message
     with `is_internal` takes a place on its page, but is not returned.
     lists: a user's conversations; None if some are unresolved.
+    events: what /message/eventsync returns for every message; None for a build without that endpoint.
     """
 
     async def history(request: web.Request) -> web.Response:
@@ -128,7 +131,15 @@ async def serving_history(
         end = start + min(body["limit"], 10)
         return web.json_response({"conversations": rows[start:end], "next_cursor": str(end), "done": end >= len(rows)})
 
+    async def stored_events(request: web.Request) -> web.Response:
+        if events is None:
+            raise web.HTTPNotFound
+        has_private = (await request.json()).get("include_private") == 1
+        shown = [each for each in events if has_private or each["visibility"] == "public"]
+        return web.json_response({"status": 200, "data": {"events": shown}})
+
     app = web.Application()
+    app.router.add_post("/message/eventsync", stored_events)
     app.add_routes([web.post("/channel/messagesync", history), web.post("/conversation/list", conversations)])
     async with TestServer(app) as server:
         yield str(server.make_url(""))

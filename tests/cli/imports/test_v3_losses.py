@@ -410,3 +410,20 @@ async def test_a_prepared_chat_for_a_command_binds_nobody_to_it(target: Target, 
     rows["meta.person_directory_tasks"].append({"channel_id": "erin@frank____cmd", "channel_type": 1})
     await target.report(*write_export(tmp_path / "export", rows))
     assert [await target.api.commands(uid) for uid in ("erin", "frank")] == [[], []]
+
+
+@pytest.mark.parametrize(("is_told", "public"), [(True, {"main", "sources"}), (False, {"main"})])
+async def test_private_lanes_stay_private_and_an_unknown_visibility_is_announced(
+    target: Target, tmp_path: Path, is_told: bool, public: set[str]
+) -> None:
+    rows, visibilities = sample_rows(), {"main": "public", "sources": "public", "tool": "private"}
+    lanes = [{"event_key": name, "status": "closed", "snapshot": {"n": 1}} for name in visibilities]
+    messages = [each | {"event_meta": {"events": lanes}} for each in lunch_of(rows)]
+    events = [{"event_key": name, "visibility": visibility} for name, visibility in visibilities.items()]
+    async with serving_history(in_lunch(lambda: messages), events=events if is_told else None) as url:
+        options = *write_export(tmp_path / "export", rows), "--from", url
+        reports = [await target.report(*options, "--dry-run"), await target.report(*options)]
+    for report in reports:
+        assert [count for what, count in report["changes"].items() if "visibility" in what] == ([] if is_told else [5])
+    page = await target.api.post("/message/eventsync", {**LUNCH, "client_msg_no": messages[0]["client_msg_no"]})
+    assert {each["event_key"] for each in page["data"]["events"]} == public

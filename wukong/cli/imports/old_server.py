@@ -17,7 +17,7 @@ from wukong.channel.schema import ids
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import hash_token
 from wukong.cli.imports.servers import RetryingClient
-from wukong.cli.imports.stream_lanes import Lanes
+from wukong.cli.imports.stream_lanes import Lanes, add_visibilities
 from wukong.client.errors import AnswerTooLarge, ApiRefused
 from wukong.client.requests import channel_body
 from wukong.constants import AGENT, CMD_SUFFIX, MANAGER_UID, PERSON, SETTING_STREAM, SYSTEM_UID
@@ -221,13 +221,19 @@ class OldServer:
         return bool(await self._messages_after(channel, 0, 1))
 
     async def _messages_after(self, channel: ChannelId, seq: int, count: int) -> list[MessageRow]:
-        # Any user may read channels other than person channels.
-        login_uid, channel_id = ids.split_pair(channel.id) if channel.type == PERSON else (MANAGER_UID, channel.id)
+        login_uid, channel_id = _reader_of(channel)
         # Request one message that is known already, because the first one of a page has no header.
         span = {"start_message_seq": max(seq, 1), "end_message_seq": 0}
         body = channel_body(channel_id, channel.type, login_uid=login_uid, limit=count + 1, pull_mode=1, **span)
         page = await self._server.post(_Page, "/channel/messagesync", body)
-        return _messages_after_seq(seq, page.messages)[:count]
+        return [await self._add_visibilities(channel, row) for row in _messages_after_seq(seq, page.messages)[:count]]
+
+    async def _add_visibilities(self, channel: ChannelId, row: MessageRow) -> MessageRow:
+        if row.event_meta is None:
+            return row
+        uid, channel_id = _reader_of(channel)
+        message = channel_body(channel_id, channel.type, from_uid=uid, client_msg_no=row.client_msg_no)
+        return msgspec.structs.replace(row, event_meta=await add_visibilities(self._server, message, row.event_meta))
 
     async def last_settled_command(self, log: ChannelId) -> int:
         """Return the message_seq of the last command message that is old enough for its recipients to be stored.
@@ -495,6 +501,11 @@ def stored_channel(row: ConversationRow, uid: str) -> ChannelId:
     if row.channel_type == AGENT and "@" in row.channel_id:
         return ChannelId(AGENT, row.channel_id)
     return ids.stored_channel(row.channel_id, row.channel_type, uid)
+
+
+def _reader_of(channel: ChannelId) -> tuple[str, str]:
+    """Return a uid that may read a channel, and that user's name for it. Only person channels need a certain user."""
+    return ids.split_pair(channel.id) if channel.type == PERSON else (MANAGER_UID, channel.id)
 
 
 def _displayed_id(channel: ChannelId, uid: str) -> str:

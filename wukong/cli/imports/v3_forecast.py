@@ -15,6 +15,7 @@ from wukong.cli.imports.v3_server import V3Server
 from wukong.constants import CUSTOMER_SERVICE, GROUP, PERSON, SYSTEM_UID, VISITORS
 
 _UNUSABLE_UID: Final = "copied, but logins or calls refuse a uid with @, #, & or a control character"
+_UNKNOWN_VISIBILITY: Final = "streamed messages whose visibility v3 does not tell, so all lanes except main are private"
 
 
 class Forecast:
@@ -38,6 +39,7 @@ class Forecast:
         without_from = [Doubt("without_from", None, messages_count)] if messages_count else []
         self.stream_doubts = old.doubts() if old else without_from
         self.doubts = self.stream_doubts + index.doubts()
+        self.changes[_UNKNOWN_VISIBILITY] = sum(old.unknown_visibility_counts.values()) if old else 0
         for channel in index.channels():
             if channel not in index.lost:
                 self._add_conversations(channel)

@@ -9,6 +9,7 @@ import asyncio
 import base64
 import sqlite3
 from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, TypeVar
@@ -20,6 +21,7 @@ from wukong.cli.common.options import channel_name
 from wukong.cli.imports import servers
 from wukong.cli.imports.doubts import EXTRA_MESSAGE_NO, Cause, Doubt
 from wukong.cli.imports.old_server import PAGE_MESSAGES, MessageRow
+from wukong.cli.imports.stream_lanes import add_visibilities
 from wukong.cli.imports.transfer import Difference, ImportProgress, process_concurrently
 from wukong.cli.imports.v3_files import Record
 from wukong.cli.imports.v3_index import EXPORT_AGAIN, ExportIndex
@@ -72,6 +74,8 @@ class V3Server:
         self.has_lists = True
         """False if the server lacks the route for users' lists."""
         self.differences: set[Difference] = set()
+        self.unknown_visibility_counts: dict[ChannelId, int] = {}
+        """The streamed messages of each chat with a lane whose visibility v3 has not told."""
 
     def close(self) -> None:
         self._db.close()
@@ -153,6 +157,7 @@ class V3Server:
         """Compare a member's history with the export, keep its details, and note the messages that it lacks."""
         index, name = self._index, channel_name(channel.type, channel.id)
         log, returned_count, broken_count = index.log(channel), 0, 0
+        self.unknown_visibility_counts[channel] = 0
         records = (record for record in index.messages(channel) if record.message_seq > hidden_seq)
         async for row in self._history(channel, uid, max(hidden_seq, log.floor_seq) + 1):
             seq = row.message_seq
@@ -172,6 +177,8 @@ class V3Server:
                 self._db.execute("INSERT OR REPLACE INTO details VALUES (?, ?, ?, ?)", values)
             if row.setting & SETTING_STREAM or row.event_meta:
                 self._streamers.add(record.from_uid)
+            if row.event_meta and row.event_meta.has_unknown_visibility:
+                self.unknown_visibility_counts[channel] += 1
             returned_count += 1
             broken_count += row.is_open_stream and not (row.event_meta and row.event_meta.has_content)
         omitted = list(islice(records, MAX_OMITTED_MESSAGES))
@@ -189,7 +196,8 @@ class V3Server:
     async def _history(self, channel: ChannelId, uid: str, seq: int) -> AsyncIterator[_ShownMessage]:
         """Yield a member's messages from `seq` to the end."""
         name, limit = peer_of(channel.id, uid) if channel.type == PERSON else channel.id, PAGE_MESSAGES
-        body = channel_body(name, channel.type, login_uid=uid, pull_mode=1, event_summary_mode="full")
+        reader = channel_body(name, channel.type, login_uid=uid)
+        body = {**reader, "pull_mode": 1, "event_summary_mode": "full"}
         end_seq = self._index.log(channel).end_seq
         while True:
             span = {"start_message_seq": seq, "end_message_seq": 0, "limit": limit}
@@ -202,12 +210,21 @@ class V3Server:
                 continue
             rows = [row for row in page.messages or () if row.message_seq >= seq]
             for row in rows:
-                yield row
+                yield await self._add_visibilities(reader, row)
             # v3 removes internal records from a page before it sets `more`, so that is 0 also in the middle of a log.
             is_last_page = not page.more and seq + limit > end_seq
             if is_last_page or (not rows and seq > end_seq + _LOOK_AHEAD_SEQS):
                 return
             seq = rows[-1].message_seq + 1 if rows else seq + limit
+
+    async def _add_visibilities(self, reader: dict[str, Any], row: _ShownMessage) -> _ShownMessage:
+        message = {**reader, "from_uid": reader["login_uid"], "client_msg_no": row.client_msg_no}
+        # After a refusal, the visibility stays unknown, and the report warns of that.
+        with suppress(ApiRefused):
+            if row.event_meta:
+                lanes = await add_visibilities(self._client, message, row.event_meta)
+                return msgspec.structs.replace(row, event_meta=lanes)
+        return row
 
     # -- lists --
 
