@@ -33,11 +33,10 @@ PAGE_ROWS: Final = 500
 RECENTS: Final = 10
 # Default of the old server's conversation.userMaxCount: the conversations in one response.
 MAX_CONVERSATIONS: Final = 1_000
-# The old server stores once a minute who has command messages to fetch, so its lists lack the newest ones.
-SETTLING_S: Final = 600
-SETTLING_MESSAGES: Final = 500
-# It stores only 100 recipients each time, so a busy server can take hours to store any recipient of a log.
+# The old server stores once a minute who has command messages to fetch, and only 100 recipients each time. A busy server
+# can therefore take hours to store a recipient of a log.
 BACKLOG_S: Final = 24 * 3_600
+SETTLING_MESSAGES: Final = 500
 
 T = TypeVar("T")
 
@@ -241,7 +240,9 @@ class OldServer:
         Recipients without a read position on the old server get this one.
         """
         rows = await self._command_log(log, limit=SETTLING_MESSAGES)
-        unsettled = [row.message_seq for row in rows if row.timestamp > time.time() - SETTLING_S]
+        unsettled = [row.message_seq for row in rows if row.timestamp > time.time() - BACKLOG_S]
+        if len(unsettled) >= SETTLING_MESSAGES:
+            return 0  # earlier commands may be recent too
         return min(unsettled) - 1 if unsettled else max((row.message_seq for row in rows), default=0)
 
     async def has_recent_command(self, log: ChannelId) -> bool:
