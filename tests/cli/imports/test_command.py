@@ -225,7 +225,9 @@ def test_too_many_conversations_are_not_blamed_on_changes(
     on_node: RunWukong, users: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(v2_import, "MAX_CONVERSATIONS", 1)
-    with serving(a_group()[0]) as url:
+    data, _, uid = a_group()
+    users.write_text(uid)
+    with serving(data, cluster=False) as url:
         result = on_node("import", "--from", url, "--users", str(users))
     assert "older conversations" in result.stdout and "old server changed" not in result.stdout
 

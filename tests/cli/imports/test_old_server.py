@@ -13,7 +13,6 @@ from wukong.cli.imports.old_server import (
     FIRST_PAGE_MESSAGES,
     PAGE_MESSAGES,
     RECENTS,
-    CommandCursor,
     Conversation,
     Device,
     Header,
@@ -91,10 +90,7 @@ async def test_devices_and_command_cursors() -> None:
         assert await old.all_devices() == [Device("a", 0, 1, hash_token("secret")), Device("b", 2, 0, b"")]
         data.devices["a", 0] = ("******", 1)
         assert await old.all_devices() is None, "stars are nobody's token"
-        assert (await old.command_cursors("a"), await old.command_cursors("b")) == (
-            [],
-            [CommandCursor(ChannelId(*log), 5)],
-        )
+        assert [await old.read_positions(uid) for uid in ("a", "b", "b ")] == [{}, {ChannelId(*log): 5}, None]
         rows = [row async for page in old.message_pages(ChannelId(*log), 0) for row in page]
         assert [row.message_seq for row in rows] == list(range(1, 8))
         assert {row.from_uid for row in rows} == {"a", ""}
@@ -196,3 +192,14 @@ async def test_no_doubled_channel_ends_a_listing(monkeypatch: pytest.MonkeyPatch
         for n in range(50):
             data.doubled_channels = {(2, f"g{n}"), (2, f"g{n + 1}")}
             assert len(await old.all_channels()) == 50, n
+
+
+async def test_a_chat_that_one_response_omits_is_not_taken_for_deleted() -> None:
+    class Electing(old_server.OldServer):
+        async def _sync(self, request: web.Request) -> web.Response:
+            return self._answer([]) if self.calls[request.path] == 1 else await super()._sync(request)
+
+    data = with_log(30)
+    data.talks["b"] = {GROUP: old_server.Talk(10)}
+    async with Electing(data) as fixture:
+        assert await reader(fixture).conversations("b") == [Conversation(ID, 10, 0, 20, 30)]

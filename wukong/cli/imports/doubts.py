@@ -23,6 +23,7 @@ Cause = Literal[
     "unknown_data",
     "lists",
     "commands",
+    "deletions",
     "unstored_recipients",
 ]
 
@@ -88,6 +89,11 @@ _TEXTS: Final[dict[Cause, tuple[str, str]]] = {
         "Users whose waiting command messages the old server does not list",
         "Another run cannot copy them. Let the apps fetch them from the old server, or send them again after the "
         "switch.",
+    ),
+    "deletions": (
+        "Users with more conversations than the old server lists, so it does not tell which older ones they deleted",
+        "Their read positions are copied, but a deleted conversation can return to their list. Switch if you accept "
+        "that. Otherwise raise conversation.userMaxCount on both servers, restart them, and run the same command again.",
     ),
     "unstored_recipients": (
         "Chats with recent command messages whose recipients the old server has not stored yet",

@@ -5,7 +5,7 @@ header. The administrative routes may be missing: their methods then return None
 """
 
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from itertools import pairwise
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeVar
@@ -170,7 +170,7 @@ class OldServer:
         self._server = server
         # None until an administrative route was requested.
         self.has_cluster_routes: bool | None = None
-        self.lists_command_cursors = True
+        self.lists_positions = True
         self._nodes: list[_Node] | None = None
 
     async def health(self) -> None:
@@ -267,37 +267,51 @@ class OldServer:
     # -- conversations --
 
     async def conversations(self, uid: str) -> list[Conversation]:
-        """Return all conversations of a user, including hidden ones."""
-        listed = await self._server.post(list[_Listed] | None, "/conversation/channels", {"uid": uid})  # type: ignore[arg-type]
-        visible, recents_count = await self._visible_conversations(uid)
-        conversations: dict[ChannelId, Conversation] = {}
-        for row in visible:
+        """Return a user's newest conversations up to conversation.userMaxCount, including hidden ones."""
+        listed = await self._listed_channels(uid)
+        visible = await self._visible_conversations(uid)
+        hidden = await self.conversations_in(uid, listed.difference(visible))
+        # A hidden conversation with messages is deleted. No later pass can undo that, so read both lists again: the old
+        # server also omits a chat while it has no leader, and the chat's first message may just have arrived.
+        if any(each.unread is not None for each in hidden):
+            visible |= await self._visible_conversations(uid)
+            listed &= await self._listed_channels(uid)
+        return [
+            *visible.values(),
+            *(_as_hidden(each) for each in hidden if each.channel in listed and each.channel not in visible),
+        ]
+
+    async def _listed_channels(self, uid: str) -> set[ChannelId]:
+        rows = await self._server.post(list[_Listed] | None, "/conversation/channels", {"uid": uid})  # type: ignore[arg-type]
+        return {ChannelId(row.channel_type, row.channel_id) for row in rows or ()}
+
+    async def _visible_conversations(self, uid: str, count: int = RECENTS) -> dict[ChannelId, Conversation]:
+        """Return the conversations in a user's list. count: the recent messages to request with each."""
+        body = {"uid": uid, "version": 0, "msg_count": count}
+        try:
+            rows = await self._server.post(list[ConversationRow] | None, "/conversation/sync", body)  # type: ignore[arg-type]
+        except AnswerTooLarge:
+            if count == 1:
+                raise
+            return await self._visible_conversations(uid, count // 3)
+        conversations = {}
+        for row in rows or ():
             channel = stored_channel(row, uid)
             recents = row.recents or []
-            deleted_seq = _deleted_seq(recents, recents_count)
+            deleted_seq = _deleted_seq(recents, count)
             # The old server counts deleted messages as unread.
             unread = min([row.unread, *(row.message_seq - deleted_seq for row in recents[:1])])
             conversations[channel] = Conversation(channel, row.readed_to_msg_seq, deleted_seq, unread, _proven_seq(row))
-        channels = (ChannelId(row.channel_type, row.channel_id) for row in listed or ())
-        if hidden := [each for each in channels if each not in conversations and not is_stray_channel(each)]:
-            conversations |= {each.channel: each for each in await self._by_channels(uid, hidden)}
-        return [found for found in conversations.values() if not is_stray_channel(found.channel)]
+        return {channel: each for channel, each in conversations.items() if not is_stray_channel(channel)}
 
-    async def _visible_conversations(self, uid: str) -> tuple[list[ConversationRow], int]:
-        """Return the conversations in a user's list, and the maximum number of recent messages with each."""
-        count = RECENTS
-        while True:
-            body = {"uid": uid, "version": 0, "msg_count": count}
-            try:
-                shown = await self._server.post(list[ConversationRow] | None, "/conversation/sync", body)  # type: ignore[arg-type]
-                return shown or [], count
-            except AnswerTooLarge:
-                if count == 1:
-                    raise
-                count //= 3
+    async def conversations_in(self, uid: str, channels: Iterable[ChannelId]) -> list[Conversation]:
+        """Return a user's conversations in these channels, whether listed or not. They don't show a deletion."""
+        rest, conversations = sorted(each for each in channels if not is_stray_channel(each)), []
+        for at in range(0, len(rest), PAGE_ROWS):
+            conversations += await self._by_channels(uid, rest[at : at + PAGE_ROWS])
+        return conversations
 
     async def _by_channels(self, uid: str, channels: list[ChannelId]) -> list[Conversation]:
-        """Fetch the conversations that a user's list hides: those deleted up to their last message, or empty."""
         channel_rows = [channel_body(_displayed_id(channel, uid), channel.type) for channel in channels]
         body = {"uid": uid, "channels": channel_rows, "msg_count": 1}
         try:
@@ -315,9 +329,8 @@ class OldServer:
         conversations = []
         for channel, row in zip(channels, rows, strict=True):
             # The conversation with the system account is always hidden, deleted or not.
-            is_deleted = row.recents and _displayed_id(channel, uid) != SYSTEM_UID
-            last_seq = row.recents[0].message_seq if row.recents and is_deleted else 0
-            conversations.append(Conversation(channel, row.readed_to_msg_seq, last_seq, None, _proven_seq(row)))
+            unread = row.unread if row.recents and _displayed_id(channel, uid) != SYSTEM_UID else None
+            conversations.append(Conversation(channel, row.readed_to_msg_seq, 0, unread, _proven_seq(row)))
         return conversations
 
     # -- administrative routes --
@@ -403,22 +416,21 @@ class OldServer:
             return None  # masked tokens: this server is a Wukong, which never returns them
         return [Device(row.uid, row.device_flag, row.device_level, hash_token(row.token)) for row in rows if row.uid]
 
-    async def command_cursors(self, uid: str) -> list[CommandCursor]:
-        """Return a user's read positions in the command messages of their channels."""
-        if not self.lists_command_cursors:
-            return []
+    async def read_positions(self, uid: str) -> dict[ChannelId, int] | None:
+        """Return all stored read positions of a user in channels and command logs; None if they are not listed."""
+        # The old server would strip the uid, and answer for another user.
+        if not self.lists_positions or uid != uid.strip():
+            return None
         try:
             listing = await self._request_optional(_Listing, "/cluster/conversations", uid=uid)
         except ApiRefused as refusal:
             if refusal.http_status != 404:
                 raise
-            self.lists_command_cursors = False
-            return []
-        return [
-            CommandCursor(ChannelId(row.channel_type, row.channel_id), row.readed_to_msg_seq)
-            for row in (listing.data if listing else None) or ()
-            if row.channel_id.endswith(CMD_SUFFIX)
-        ]
+            listing = None
+        if listing is None:
+            self.lists_positions = False
+            return None
+        return {ChannelId(row.channel_type, row.channel_id): row.readed_to_msg_seq for row in listing.data or ()}
 
     async def _list(self, path: str, **query: int) -> list[_Listed]:
         rows_by_key: dict[object, _Listed] = {}
@@ -511,6 +523,12 @@ def _reader_of(channel: ChannelId) -> tuple[str, str]:
 
 def _displayed_id(channel: ChannelId, uid: str) -> str:
     return ids.peer_of(channel.id, uid) if channel.type == PERSON else channel.id
+
+
+def _as_hidden(conversation: Conversation) -> Conversation:
+    """Return a conversation that its user's list hides. If it could be shown, the user has deleted all its messages."""
+    deleted_seq = 0 if conversation.unread is None else conversation.last_seq
+    return conversation._replace(deleted_seq=deleted_seq, unread=None)
 
 
 def _proven_seq(row: ConversationRow) -> int:

@@ -29,7 +29,15 @@ BATCH = 256
 # `ban` or `disband`, a user's denylist or allowlist, or a system account. A user is named by their own record.
 # The other marks record what a pass could not read or finish.
 Mark = Literal[
-    "flags", "lists", "system", "unknown_lists", "unknown_commands", "newest_message", "unreadable", "unfinished"
+    "flags",
+    "lists",
+    "system",
+    "unknown_lists",
+    "unknown_commands",
+    "unknown_deletions",
+    "newest_message",
+    "unreadable",
+    "unfinished",
 ]
 
 _TABLES = """
@@ -196,6 +204,10 @@ class ImportState:
 
     def set_mark(self, kind: Mark, channel: ChannelId, *, is_on: bool) -> None:
         (self.mark if is_on else self.unmark)(kind, [channel])
+
+    def is_marked(self, kind: Mark, channel: ChannelId) -> bool:
+        query = "SELECT 1 FROM marks WHERE kind = ? AND type = ? AND id = ?"
+        return bool(self._db.execute(query, (kind, *_key(channel))).fetchone())
 
     def marked(self, kind: Mark) -> set[ChannelId]:
         return {ChannelId(*row) for row in self._db.execute("SELECT type, id FROM marks WHERE kind = ?", (kind,))}

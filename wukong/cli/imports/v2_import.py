@@ -70,6 +70,7 @@ class Importer(Transfer):
         self._had_flags = self.state.marked("flags")
         self._listed_channels: set[ChannelId] = set()
         self._listed_seqs: dict[ChannelId, int] = {}
+        self._refusals: list[Difference] = []
         self._had_lists = self.state.marked("lists")
         self._unfinished_logs = self.state.marked("unfinished")
         self._uids_without_cursors: set[str] = set()
@@ -98,7 +99,8 @@ class Importer(Transfer):
         unstored = await self._find_unstored_recipients()
         has_tokens = self.only_channels is None
         tokens, differences = await self._copy_tokens(are_listed=self._lists_tokens) if has_tokens else (0, [])
-        return self._with_doubts(await self._finish_pass(tokens, [*differences, *self._unknown_users()]), unstored)
+        differences += [*self._refusals, *self._unknown_users()]
+        return self._with_doubts(await self._finish_pass(tokens, differences), unstored)
 
     # -- beginning --
 
@@ -127,11 +129,11 @@ class Importer(Transfer):
 
     async def _add_if_used(self, channel: ChannelId) -> None:
         """Queue a channel that the old server lists as empty, unless its history confirms that."""
-        # After a refusal, the copy tries again and reports the failure.
-        with suppress(ApiRefused):
-            if self.state.has_channel(channel) or not await self.old.has_messages(channel):
-                return
-        self.state.add_channels([channel])
+        try:
+            if not self.state.has_channel(channel) and await self.old.has_messages(channel):
+                self.state.add_channels([channel])
+        except ApiRefused as refusal:
+            self._refusals.append(Difference(f"not copied: {refusal}", channel, ""))
 
     def _keep_flags(self, channel: ChannelId, flags: dict[str, bool]) -> None:
         """Keep a channel's flags for its copy if one is set, or if an earlier pass has set one."""
@@ -267,11 +269,16 @@ class Importer(Transfer):
 
     async def _copy_user(self, uid: str) -> None:
         # The positions come first, because command messages wait while those of a user are unknown.
-        cursors = await self._read_command_cursors(uid)
+        positions = await self._read_positions(uid)
         listed = await self.old.conversations(uid)
         conversations = [each for each in listed if _is_copied(each.channel) and self._is_selected(each.channel)]
+        # The old server's conversation.userMaxCount cuts the list, but not the positions.
+        older_channels = set(filter(_is_copied, positions or ())).difference(each.channel for each in listed)
+        older = await self.old.conversations_in(uid, older_channels)
+        conversations += older
         # The user's own record: who may send to them, and whether they may log in.
         record = ChannelId(PERSON, uid)
+        self.state.set_mark("unknown_deletions", record, is_on=any(each.unread is not None for each in older))
         denied = allowed = flags = None
         if self._is_selected(record):
             denied, allowed = await self._lists(record)
@@ -280,26 +287,30 @@ class Importer(Transfer):
             self.state.mark("lists", [record])
         if denied or allowed or flags or record in self._had_lists:
             await self._put("/import/channel", **channel_fields(record), flags=flags, denied=denied, allowed=allowed)
-        if conversations or cursors or denied or allowed or flags:
+        if conversations or positions or denied or allowed or flags:
             self.state.mark_user_found(uid)
         self.state.add_channels(each.channel for each in conversations)
         limit_reached = f"only the newest {MAX_CONVERSATIONS:,} conversations: the old server does not list more"
         # The limit includes the conversations that are not copied.
         count = len(listed if self.only_channels is None else conversations)
-        self.state.finish_user(uid, conversations, limit_reached if count >= MAX_CONVERSATIONS else "")
+        self.state.finish_user(
+            uid, conversations, limit_reached if positions is None and count >= MAX_CONVERSATIONS else ""
+        )
 
-    async def _read_command_cursors(self, uid: str) -> list[CommandCursor]:
-        """Save and return a user's read positions in command messages, and queue those logs with their channels."""
+    async def _read_positions(self, uid: str) -> dict[ChannelId, int] | None:
+        """Return a user's read positions, if known. Save those in command logs, and queue the logs with their channels."""
         self._uids_without_cursors.add(uid)
-        cursors = [cursor for cursor in await self.old.command_cursors(uid) if self._is_selected(cursor.channel)]
-        lists_commands = self.old.has_cluster_routes and self.old.lists_command_cursors
-        self.state.set_mark("unknown_commands", ChannelId(PERSON, uid), is_on=not lists_commands)
-        if lists_commands:
+        stored = await self.old.read_positions(uid)
+        self.state.set_mark("unknown_commands", ChannelId(PERSON, uid), is_on=stored is None)
+        if self.old.lists_positions:
             self._uids_without_cursors.remove(uid)
-        self.state.add_command_cursors(uid, cursors)
-        logs = [cursor.channel for cursor in cursors]
+        if stored is None:
+            return None
+        positions = {channel: seq for channel, seq in stored.items() if self._is_selected(channel)}
+        logs = [log for log in positions if log.id.endswith(CMD_SUFFIX)]
+        self.state.add_command_cursors(uid, [CommandCursor(log, positions[log]) for log in logs])
         self.state.add_channels([*logs, *filter(_is_copied, map(without_suffix, logs))])
-        return cursors
+        return positions
 
     async def _copy_conversations(self) -> None:
         self.progress.start_stage("conversations", self.state.count("chats"))
@@ -338,6 +349,7 @@ class Importer(Transfer):
             "users whose command messages the old server does not list": commands_count,
         }
         doubts = [Doubt("lists", each) for each in lists]
+        doubts += [Doubt("deletions", each) for each in self.state.marked("unknown_deletions")]
         doubts += [Doubt("commands", None, commands_count)] if commands_count else []
         return report._replace(skipped=skipped, doubts=doubts + other_doubts)
 
@@ -358,6 +370,10 @@ class Importer(Transfer):
     async def _compare_unread(self, uid: str, expected: dict[ChannelId, int]) -> list[Difference]:
         all_unread = {stored_channel(row, uid): row.unread for row in await self._fetch_conversations(uid)}
         unread_by_channel = {channel: unread for channel, unread in all_unread.items() if self._is_selected(channel)}
+        if self.state.is_marked("unknown_deletions", ChannelId(PERSON, uid)):
+            # The new server's list has a limit too, and may omit other conversations.
+            older = await OldServer(self.new).conversations_in(uid, expected.keys() - unread_by_channel.keys())
+            unread_by_channel |= {each.channel: each.unread for each in older if each.unread is not None}
         differences = []
         for channel in sorted(expected.keys() | unread_by_channel.keys()):
             old, new = expected.get(channel), unread_by_channel.get(channel)
