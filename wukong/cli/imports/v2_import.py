@@ -185,16 +185,18 @@ class Importer(Transfer):
         self._require_known_recipients(channel, members, recipients)
         cursors = self.state.command_cursors(log)
         # Users who have left since an earlier pass are still members here, and would get the new commands.
-        await self._remove_members(channel, sorted(self.state.former_members_of(channel).difference(cursors)))
+        departed = sorted(self.state.former_members_of(channel).difference(cursors))
+        await self._remove_members(channel, departed)
         # Former members with a read position have commands to fetch, so they must be members while these are copied.
         can_add_members = channel.type not in WITHOUT_MEMBERS and members is not None and is_first_copy
         former_members = sorted(cursors.keys() - {*recipients, SYSTEM_UID}) if can_add_members else []
         self.state.add_former_members(channel, former_members)
         await self._add_members(channel, former_members)
         await self._copy_messages(log)
-        # Users without a read position on the old server have nothing to fetch.
-        positions = {**dict.fromkeys(recipients, await self.old.last_settled_command(log)), **cursors}
-        await self._put_command_positions(log, positions)
+        # Users without a read position on the old server have nothing to fetch, but members may still get a position.
+        positions = dict.fromkeys(departed, self.state.position(log)[0])
+        positions |= dict.fromkeys(recipients, await self.old.last_settled_command(log))
+        await self._put_command_positions(log, positions | cursors)
         self.state.unmark("unfinished", [log])
         self.state.finish_channel(log, [])
 
