@@ -192,7 +192,8 @@ _ADVICE: Final = (
     (
         "unread messages differ",
         "Nothing, if users have read or deleted these conversations on the new server. Otherwise stop all changes on "
-        "the old server and run the same command again, with the same --resume.",
+        "the old server and run the same command again, with the same --resume. If a difference remains for a user who "
+        "has left or rejoined the channel, no message is lost, and you can switch.",
     ),
 )
 _ADVICE_ELSE: Final = (

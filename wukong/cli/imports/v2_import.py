@@ -10,7 +10,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from wukong.channel.schema.ids import ChannelId, implicit_members, sorted_channel
+from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
+from wukong.channel.schema.ids import ChannelId, implicit_members, shown_id, sorted_channel
 from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import (
     MAX_CONVERSATIONS,
@@ -39,7 +40,7 @@ from wukong.cli.imports.transfer import (
     without_suffix,
 )
 from wukong.client.errors import AnswerTooLarge, ApiRefused
-from wukong.constants import CMD_SUFFIX, DATA, LIVE, PERSON, SETTING_STREAM, SYSTEM_UID, TEMP
+from wukong.constants import AGENT, CMD_SUFFIX, DATA, LIVE, PERSON, SETTING_STREAM, SYSTEM_UID, TEMP
 
 # Page size for a user's conversations if all of them exceed a response.
 PAGE_CONVERSATIONS: Final = 20
@@ -378,6 +379,9 @@ class Importer(Transfer):
             unread_by_channel |= {each.channel: each.unread for each in older if each.unread is not None}
         differences = []
         for channel in sorted(expected.keys() | unread_by_channel.keys()):
+            # The new server lists no live rooms, and gives all conversations of an agent the agent's own id.
+            if channel.type in TYPES_WITHOUT_CONVERSATIONS or (channel.type == AGENT and shown_id(channel, uid) == uid):
+                continue
             old, new = expected.get(channel), unread_by_channel.get(channel)
             if not self.state.has_channel(channel):
                 differences.append(Difference("this conversation started on the new server", channel, uid))
