@@ -56,6 +56,7 @@ def test_report_compares_both_servers(on_node: RunWukong, node: ServerProcess, u
     assert "1 channels, 3 messages, 1 users, 1 conversations compared: both sides are equal" in result.stdout
     row = next(line for line in result.stdout.splitlines() if group in line)
     assert row.count("3") >= 2 and "equal" in row
+    assert "Warning: send_ban is not copied" in result.stdout
 
 
 def test_report_as_json(on_node: RunWukong, users: Path) -> None:

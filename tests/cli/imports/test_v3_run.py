@@ -326,3 +326,14 @@ async def test_a_v3_with_other_data_than_the_export_is_refused(empty: Target, tm
 
 def test_a_server_with_the_rules_of_v2_is_refused(on_node: RunWukong, tmp_path: Path) -> None:
     assert "wukong.apiVersion: 3" in on_node("import", *OPTIONS, "--resume", tmp_path).stderr
+
+
+@pytest.mark.parametrize(("replicas", "warning_count"), [([1], 0), ([1, 2, 3], 1)])
+@pytest.mark.parametrize("prefix", ["", "1="])
+async def test_the_export_of_only_one_node_of_a_cluster_gets_a_warning(
+    empty: Target, tmp_path: Path, prefix: str, replicas: list[int], warning_count: int
+) -> None:
+    rows = sample_rows()
+    rows["floors"] = [floor | {"replicas": replicas} for floor in rows["floors"]]
+    option, path, *floors = write_export(tmp_path / "export", rows)
+    assert len((await empty.report(option, prefix + path, *floors, "--dry-run"))["warnings"]) == warning_count

@@ -177,10 +177,10 @@ def import_data(
         )
     from wukong.cli.imports.input_files import Users, read_channels, read_users
     from wukong.cli.imports.old_server import OldServer, UnsupportedSource
-    from wukong.cli.imports.report import to_result
+    from wukong.cli.imports.report import to_result, with_warnings
     from wukong.cli.imports.servers import RetryingClient, SourceClient
     from wukong.cli.imports.state import ImportState
-    from wukong.cli.imports.v2_import import Importer
+    from wukong.cli.imports.v2_import import SEND_BAN_WARNING, Importer
 
     async def copy() -> "Report":
         async with SourceClient(source, source_token) as old, RetryingClient(target, token) as new:
@@ -224,7 +224,7 @@ def import_data(
             elif isinstance(end, KeyboardInterrupt):
                 warn("the data copied so far is kept; pass --resume DIR to make an import resumable")
             raise
-    return to_result(comparison)
+    return with_warnings(to_result(comparison), [SEND_BAN_WARNING])
 
 
 def _parse_exports(values: list[str]) -> dict[int, Path]:

@@ -37,6 +37,11 @@ def with_counts(result: Result, field: str, title: str, counts: Mapping[str, int
     return extend(result, {field: counts}, lines)
 
 
+def with_warnings(result: Result, warnings: Sequence[str]) -> Result:
+    """Add to a result what the import cannot check. That doesn't make it fail."""
+    return extend(result, {"warnings": list(warnings)}, [f"Warning: {text}" for text in warnings])
+
+
 def with_differences(result: Result, differences: list[Difference]) -> Result:
     """Add the differences that a dry run foresees to its result, which then fails."""
     lines = [*map(_describe, differences[:MOST_ROWS]), *_mention_hidden(len(differences) - MOST_ROWS)]

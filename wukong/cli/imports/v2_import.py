@@ -49,6 +49,11 @@ UNFINISHED_MESSAGES: Final = 20
 # In these types of channel, the old server never stores the recipients of command messages.
 WITHOUT_RECIPIENTS: Final = (DATA, TEMP, LIVE)
 
+SEND_BAN_WARNING: Final = (
+    "send_ban is not copied, because the old server does not return it. If your backend has set it for users or "
+    "channels, set it on the new server after the last run, or put it into the --channels file."
+)
+
 
 @dataclass
 class Importer(Transfer):

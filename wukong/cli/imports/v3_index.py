@@ -101,6 +101,8 @@ class ExportIndex:
         """Channels whose ids or types this server does not accept."""
         self.lost: dict[ChannelId, str] = {}
         """The logs that provably had more messages than the export, each with a description."""
+        self.has_all_nodes = True
+        """False if a node with replicas was not exported, so that an outdated export may go unnoticed."""
         self.fingerprint = ""
         """Differs between any two sets of exports and floors."""
 
@@ -150,6 +152,7 @@ class ExportIndex:
         complete_nodes: set[int] | None = None
         for floor in floors:
             leaders.add(floor.leader)
+            self.has_all_nodes &= len(floor.replicas) <= 1 if nodes == {0} else nodes.issuperset(floor.replicas)
             complete_nodes = {*floor.replicas} if complete_nodes is None else complete_nodes & {*floor.replicas}
             self._db.execute(
                 "INSERT INTO logs (type, id, floor_seq, leader) VALUES (?, ?, ?, ?) "

@@ -8,7 +8,7 @@ from pathlib import Path
 from rich.text import Text
 
 from wukong.cli.common.output import Result, format_count, warn
-from wukong.cli.imports.report import extend, to_result, with_counts, with_differences, with_doubts
+from wukong.cli.imports.report import extend, to_result, with_counts, with_differences, with_doubts, with_warnings
 from wukong.cli.imports.servers import RetryingClient, SourceClient
 from wukong.cli.imports.state import FILE, ImportState
 from wukong.cli.imports.transfer import ImportProgress, Report, find_refused_ids
@@ -21,6 +21,10 @@ from wukong.cli.imports.v3_server import V3Server
 _ADVICE = "A server did not respond, or the new one was changed. Run the same command again."
 _WITHOUT_LISTS = (
     "Users' conversation lists were not compared with v3's, because the server at --from has no /conversation/list."
+)
+_NOT_ALL_NODES = (
+    "not every node of the v3 cluster was exported, so the import cannot tell whether the export has outdated tokens, "
+    "members or denylists. Pass each node's export as --export NODE_ID=DIR."
 )
 
 
@@ -63,6 +67,7 @@ class ExportRun:
                 result = to_result(await self._copy(index, forecast, old, new, progress), _ADVICE)
             result = with_counts(result, "skipped", "Left out:", index.skipped)
             result = with_counts(result, "changes", "Different from v3:", forecast.changes)
+            result = with_warnings(result, [] if index.has_all_nodes else [_NOT_ALL_NODES])
             lacking_count = sum(each.item_count for each in forecast.stream_doubts)
             has_lists = bool(old and old.has_lists)
             lines = [_WITHOUT_LISTS] if old and not has_lists else []
