@@ -93,7 +93,7 @@ _TEXTS: Final[dict[Cause, tuple[str, str]]] = {
     "deletions": (
         "Users with more conversations than the old server lists, so it does not tell which older ones they deleted",
         "Their read positions are copied, but a deleted conversation can return to their list. Switch if you accept "
-        "that. Otherwise raise conversation.userMaxCount on both servers, restart them, and run the same command again.",
+        "that. Otherwise raise conversation.userMaxCount on both servers, restart them, and run the import again.",
     ),
     "unstored_recipients": (
         "Chats with recent command messages whose recipients the old server has not stored yet",

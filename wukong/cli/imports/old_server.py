@@ -33,8 +33,8 @@ PAGE_ROWS: Final = 500
 RECENTS: Final = 10
 # Default of the old server's conversation.userMaxCount: the conversations in one response.
 MAX_CONVERSATIONS: Final = 1_000
-# The old server stores once a minute who has command messages to fetch, and only 100 recipients each time. A busy server
-# can therefore take hours to store a recipient of a log.
+# The old server stores once a minute who has command messages to fetch, and only 100 recipients each time. A busy
+# server can therefore take hours to store a recipient of a log.
 BACKLOG_S: Final = 24 * 3_600
 SETTLING_MESSAGES: Final = 500
 

@@ -301,12 +301,11 @@ class Importer(Transfer):
         limit_reached = f"only the newest {MAX_CONVERSATIONS:,} conversations: the old server does not list more"
         # The limit includes the conversations that are not copied.
         count = len(listed if self.only_channels is None else conversations)
-        self.state.finish_user(
-            uid, conversations, limit_reached if positions is None and count >= MAX_CONVERSATIONS else ""
-        )
+        is_cut = positions is None and count >= MAX_CONVERSATIONS
+        self.state.finish_user(uid, conversations, limit_reached if is_cut else "")
 
     async def _read_positions(self, uid: str) -> dict[ChannelId, int] | None:
-        """Return a user's read positions, if known. Save those in command logs, and queue the logs with their channels."""
+        """Return a user's read positions, if known. Save those in command logs, and queue these and their channels."""
         self._uids_without_cursors.add(uid)
         stored = await self.old.read_positions(uid)
         self.state.set_mark("unknown_commands", ChannelId(PERSON, uid), is_on=stored is None)
