@@ -56,6 +56,7 @@ def test_report_compares_both_servers(on_node: RunWukong, node: ServerProcess, u
     assert "1 channels, 3 messages, 1 users, 1 conversations compared: both sides are equal" in result.stdout
     row = next(line for line in result.stdout.splitlines() if group in line)
     assert row.count("3") >= 2 and "equal" in row
+    assert "Warning: send_ban is not copied" in result.stdout
 
 
 def test_report_as_json(on_node: RunWukong, users: Path) -> None:
@@ -225,7 +226,9 @@ def test_too_many_conversations_are_not_blamed_on_changes(
     on_node: RunWukong, users: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(v2_import, "MAX_CONVERSATIONS", 1)
-    with serving(a_group()[0]) as url:
+    data, _, uid = a_group()
+    users.write_text(uid)
+    with serving(data, cluster=False) as url:
         result = on_node("import", "--from", url, "--users", str(users))
     assert "older conversations" in result.stdout and "old server changed" not in result.stdout
 
