@@ -12,6 +12,7 @@ from tests.support.waiting import until
 from wukong.channel.commands import EndIncarnation, PutChannel
 from wukong.dispatch import pre_send_hooks
 from wukong.dispatch.login import CLIENT_CLOSED
+from wukong.pre_send_hooks.adaptive_limit import START_LIMIT_COUNT
 from wukong.pre_send_hooks.hook import PreSendHook
 from wukong.pre_send_hooks.messages import STORE, HookRequest, HookResult
 from wukong.pre_send_hooks.pipeline import PreSendHooks
@@ -67,7 +68,7 @@ async def test_messages_of_a_session_are_checked_concurrently_and_stored_in_orde
     for n in range(100):
         stack.send_text(number, str(n), seq=n)
     await asyncio.sleep(0)
-    assert len(stack.hook_client.requests) == 100
+    assert len(stack.hook_client.requests) == START_LIMIT_COUNT
     await stack.until_answered(100)
     assert [int(text.strip("!")) for text in stack.stored] == list(range(100))
     assert [ack.client_seq for ack in stack.gateway.acks] == list(range(100))

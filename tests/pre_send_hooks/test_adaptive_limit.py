@@ -2,11 +2,12 @@
 
 import asyncio
 
+from tests.support.clock import FakeClock
 from wukong.pre_send_hooks.adaptive_limit import AdaptiveLimit
 
 
 async def test_tasks_acquire_in_order_and_a_cancelled_one_takes_no_place() -> None:
-    limit = AdaptiveLimit(1)
+    limit = AdaptiveLimit(1, FakeClock())
     await limit.acquire()
     order: list[int] = []
 
@@ -30,39 +31,26 @@ async def test_tasks_acquire_in_order_and_a_cancelled_one_takes_no_place() -> No
     assert limit.in_flight == 0
 
 
-async def test_after_an_outage_the_limit_starts_small_and_doubles() -> None:
-    limit = AdaptiveLimit(1_000)
-    limit.restart_slowly()
-    assert limit.current_limit == 8
+async def test_the_limit_starts_small_and_grows_up_to_its_maximum_while_tasks_wait() -> None:
+    limit = AdaptiveLimit(30, FakeClock())
     waiting = [asyncio.ensure_future(limit.acquire()) for _ in range(1_000)]
     await asyncio.sleep(0)
-    limits = []
-    for _ in range(4):
-        for _ in range(limit.in_flight):
-            limit.grow()
+    counts = []
+    for _ in range(6):
+        counts.append(count := limit.in_flight)
+        for _ in range(count):
+            limit.record_response(count, 0.25, 5)
             limit.release()
-        limits.append(round(limit.current_limit))
-        await asyncio.sleep(0)
-    assert limits == [16, 32, 64, 128]
+    assert counts == [8, 12, 18, 27, 30, 30]
+    limit.restart_slowly()
+    assert limit.current_limit == 8
     for each in waiting:
         each.cancel()
     await asyncio.gather(*waiting, return_exceptions=True)
 
 
-async def test_the_limit_halves_and_grows_only_while_tasks_wait() -> None:
-    limit = AdaptiveLimit(100)
-    for _ in range(40):
-        await limit.acquire()
-    limit.halve()
-    assert limit.current_limit == 40
-    limit.halve()
-    assert limit.current_limit == 20
-    limit.grow()
-    assert limit.current_limit == 20, "no task waits"
-    waiting = asyncio.ensure_future(limit.acquire())
-    await asyncio.sleep(0)
-    for _ in range(10_000):
-        limit.grow()
-    assert limit.current_limit == 100
-    limit.release()
-    await waiting
+async def test_the_limit_does_not_grow_while_no_task_waits() -> None:
+    limit = AdaptiveLimit(100, FakeClock())
+    for load in [await limit.acquire() for _ in range(8)]:
+        limit.record_response(load, 0.25, 5)
+    assert limit.current_limit == 8

@@ -99,16 +99,16 @@ async def test_requests_over_the_limit_wait() -> None:
         return STORE
 
     client = FakeHookClient(slowly)
-    hook = PreSendHook("a", client, FakeClock(), requests_limit=10)
+    hook = PreSendHook("a", client, FakeClock(), requests_limit=5)
     requests = [asyncio.ensure_future(hook.call(make_request())) for _ in range(15)]
     await asyncio.sleep(0)
-    assert len(client.requests) == 10
+    assert len(client.requests) == 5
     answered.set()
     assert await asyncio.gather(*requests) == [HookOutcome(STORED)] * 15
 
 
 @pytest.mark.slow
-def test_a_burst_over_the_capacity_of_the_back_end_lowers_the_limit_and_skips_no_message() -> None:
+def test_a_burst_over_the_capacity_of_the_back_end_is_checked_completely() -> None:
     """In simulated time: a back end that answers a hundred requests in a second, however many wait."""
     scheduler = Scheduler()
     loop = ProcessLoop(scheduler, "server", lambda text, error: pytest.fail(text))
@@ -140,9 +140,7 @@ def test_a_burst_over_the_capacity_of_the_back_end_lowers_the_limit_and_skips_no
 
     loop.create_task(work())
     scheduler.run(100)
-    assert [burst[SKIPPED] for burst in bursts] == [0] * 4
-    assert bursts[0][FAILED] > 700
-    assert bursts[-1][STORED] > 450, "the limit has adapted"
+    assert bursts == [{STORED: 900}, {STORED: 500}, {STORED: 500}, {STORED: 500}]
 
 
 async def test_an_unchanged_payload_counts_as_stored() -> None:

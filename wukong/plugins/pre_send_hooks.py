@@ -117,7 +117,7 @@ class PluginHooks:
 
     def _disconnect(self, plugin: str, timeout_s: float) -> None:
         if (hook := self._by_plugin.get(plugin)) is not None:
-            hook.is_connected.clear()
+            hook.disconnect()
             self._remove_at[plugin] = self._clock.monotonic() + timeout_s
             self.update()
 

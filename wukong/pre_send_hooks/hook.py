@@ -10,7 +10,7 @@ grows while they succeed, because an outage or an overload turns many harmless m
 import asyncio
 import logging
 import math
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Final, NamedTuple
 
@@ -36,7 +36,7 @@ from wukong.util.printable import printable
 log = logging.getLogger(__name__)
 
 REQUESTS_LIMIT_COUNT: Final = 1_000
-"""Concurrent requests to one hook; further ones wait."""
+"""The most that a concurrency limit of one hook can grow to; further requests wait."""
 FAILURES_LIMIT_COUNT: Final = 5
 """After this many failures in a row the hook is skipped for PAUSE_S; then one message tests it again. The same
 applies to a single suspect, whose pause also ends when the hook accepts another message."""
@@ -114,6 +114,13 @@ def _suspect_key(request: HookRequest) -> int:
     return hash((request.from_uid, request.channel_id, request.channel_type, request.payload))
 
 
+def _limit_key(request: HookRequest) -> tuple[bool, bool]:
+    """Tell apart the kinds of messages that must not wait for each other, and so have their own concurrency limits.
+
+    Scanning a file may take seconds. And while a hook checks a client's message, it may send one through the API."""
+    return bool(request.files), request.session == 0
+
+
 def _outcome_of(request: HookRequest, result: HookResult) -> HookOutcome:
     if result.is_refusal:
         return HookOutcome(REFUSED, result)
@@ -153,8 +160,11 @@ class PreSendHook:
     def __post_init__(self) -> None:
         self._defaults = HookConfig(0, self.timeout_ms, self.refuses_on_failure, self.channel_types, self.includes_api)
         self.order = self.priority, _UNCONFIGURED
-        self._limit = AdaptiveLimit(self.requests_limit)
-        self._halved_at = self._succeeded_at = -math.inf
+        # By `_limit_key`.
+        self._limits: dict[tuple[bool, bool], AdaptiveLimit] = defaultdict(
+            lambda: AdaptiveLimit(self.requests_limit, self.clock)
+        )
+        self._succeeded_at = -math.inf
         self._log_throttle = LogThrottle(self.clock, _LOG_INTERVAL_S)
         self._failures = 0  # in a row
         self._outage_failures = 0  # those of them that indicate an outage
@@ -166,7 +176,7 @@ class PreSendHook:
         # Multiplies FAULTS_LIMIT_COUNT. It is the number of failures that harmless messages have recently had.
         self._patience = 1.0
         self._suspects: OrderedDict[int, _SuspectMessage] = OrderedDict()
-        self._suspects_limit = AdaptiveLimit(self.requests_limit)
+        self._suspects_limit = AdaptiveLimit(self.requests_limit, self.clock)
         self._suspects_limit.current_limit = 1
         # Cleared while a plugin is disconnected, or is required and not yet set up. Messages wait up to their timeout.
         self.is_connected = asyncio.Event()
@@ -195,6 +205,15 @@ class PreSendHook:
         self._failed_senders.clear()
         self._retry_at = 0.0
 
+    def disconnect(self) -> None:
+        """Hold messages back until `is_connected` is set. The plugin's next process may be slower than the last."""
+        self.is_connected.clear()
+        self._restart_slowly()
+
+    def _restart_slowly(self) -> None:
+        for limit in self._limits.values():
+            limit.restart_slowly()
+
     @property
     def scope(self) -> HookScope:
         return HookScope(self.channel_types, self.includes_api)
@@ -217,25 +236,38 @@ class PreSendHook:
         return self._suspects.get(_suspect_key(request)) if self._suspects and self.refuses_on_failure else None
 
     async def _call_concurrently(self, request: HookRequest) -> HookOutcome:
-        await self._limit.acquire()
+        limit, queued_at = self._limits[_limit_key(request)], self.clock.monotonic()
+        load = await limit.acquire()
         try:
+            if self._has_waited_in_vain(request, queued_at):
+                return HookOutcome(SKIPPED)
             if not self._is_down:
-                return await self._request(request)
+                return await self._request(request, limit, load)
             if self._is_testing or self.clock.monotonic() < self._retry_at:
                 return HookOutcome(SKIPPED)
             self._is_testing = True
             try:
-                return await self._request(request)
+                return await self._request(request, limit, load)
             finally:
                 self._is_testing = False
         finally:
-            self._limit.release()
+            limit.release()
+
+    def _has_waited_in_vain(self, request: HookRequest, queued_at: float) -> bool:
+        """Whether a message has waited for a whole timeout, and the hook keeps failing on those of its sender.
+
+        One sender's failures start no pause, so its messages would otherwise time out one after the other."""
+        return (
+            self.is_failing
+            and request.from_uid in self._failed_senders
+            and self.clock.monotonic() - queued_at >= self.timeout_ms / 1000
+        )
 
     async def _call_isolated(self, request: HookRequest) -> HookOutcome:
         """Send a suspect within the suspects' limit, so that it takes no other message's place if it hangs."""
         try:
             async with asyncio.timeout(PAUSE_S):
-                await self._suspects_limit.acquire()
+                load = await self._suspects_limit.acquire()
         except TimeoutError:
             return HookOutcome(SKIPPED)
         try:
@@ -244,7 +276,7 @@ class PreSendHook:
                 retry_at = max(retry_at, suspect.retry_at)
             if self.clock.monotonic() < retry_at:
                 return HookOutcome(SKIPPED)
-            return await self._request(request, is_isolated=True)
+            return await self._request(request, self._suspects_limit, load)
         finally:
             self._suspects_limit.release()
 
@@ -254,18 +286,23 @@ class PreSendHook:
             if (suspect := self._find_suspect(request)) is not None:
                 await asyncio.sleep(_HEAD_START_S * min(suspect.failures, FAILURES_LIMIT_COUNT))
 
-    async def _request(self, request: HookRequest, *, is_isolated: bool = False) -> HookOutcome:
+    async def _request(self, request: HookRequest, limit: AdaptiveLimit, load: int) -> HookOutcome:
+        is_isolated = limit is self._suspects_limit
         started_at, number, is_overload = self.clock.monotonic(), 0, False
         # Among concurrent suspects, a failure may be another one's fault.
-        can_blame = not is_isolated or self._suspects_limit.current_limit == 1
+        can_blame = not is_isolated or limit.current_limit < 2
+        timeout_s = self.timeout_ms / 1000
         try:
-            async with asyncio.timeout(self.timeout_ms / 1000):
+            async with asyncio.timeout(timeout_s):
                 await self._wait_for_plugin(request)
-                number = self._poison.start_request()
+                sent_at, number = self.clock.monotonic(), self._poison.start_request()
                 result = self._validated(request, await self.client.call(request))
         except TimeoutError as timeout:
             if number and not is_isolated:
-                self._detect_overload(started_at)
+                limit.record_timeout(load, timeout_s)
+                # If other requests succeeded meanwhile, the hook is overloaded, not down.
+                if self._succeeded_at >= started_at:
+                    self.reset_failures()
             if not number:
                 error, was_sent = "the plugin is not connected, or has not finished its setup", False
             elif isinstance(timeout, HookConnectTimeout):
@@ -280,25 +317,17 @@ class PreSendHook:
             error, was_sent = type(fault).__name__, True
         else:
             self._record_success(request, number, started_at)
-            (self._suspects_limit if is_isolated else self._limit).grow()
+            limit.record_response(load, self._succeeded_at - sent_at, timeout_s)
             return _outcome_of(request, result)
         if is_isolated:
-            self._suspects_limit.halve()
+            limit.halve()
         return self._record_failure(request, error, was_sent=was_sent, can_blame=can_blame, is_overload=is_overload)
-
-    def _detect_overload(self, started_at: float) -> None:
-        """After a timeout, lower the limit if other requests succeeded meanwhile: the hook is overloaded, not down."""
-        if self._succeeded_at >= started_at:
-            self.reset_failures()
-            if started_at >= self._halved_at:
-                self._halved_at = self.clock.monotonic()
-                self._limit.halve()
 
     def _record_success(self, request: HookRequest, number: int, started_at: float) -> None:
         if self.is_failing:
             log.info("the pre-send hook %s works again", self.name)
         if self._is_down:
-            self._limit.restart_slowly()
+            self._restart_slowly()
         else:
             # The first success after a pause proves nothing against suspects, because a rate limit allows it too.
             self._poison.record_success(number)

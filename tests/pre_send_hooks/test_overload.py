@@ -1,0 +1,238 @@
+"""Bursts at a hook that cancels no check, in simulated time."""
+
+import asyncio
+import heapq
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable
+
+import pytest
+from msgspec.structs import replace
+
+from tests.pre_send_hooks.fake_hooks import FakeHookClient, make_request
+from tests.simulation.loop import ProcessClock, ProcessLoop, Scheduler
+from tests.support.seeds import seeds
+from wukong.pre_send_hooks.hook import REQUESTS_LIMIT_COUNT, STORED, PreSendHook
+from wukong.pre_send_hooks.messages import STORE, HookRequest, HookResult, NewFile
+
+pytestmark = pytest.mark.slow
+
+SENDERS_COUNT = 1_200
+UNLIMITED = 5_000
+
+
+class Plugin:
+    """Checks `pool` messages at a time, each in `check_s()`. It passes the share `passed` of them in a millisecond."""
+
+    def __init__(self, check_s: Callable[[], float], *, pool: int, passed: float = 0.0, seed: int = 0) -> None:
+        self.check_s = check_s
+        self.random = random.Random(seed)
+        self._passed = passed
+        self._free_at = [0.0] * pool
+        self._scheduler = Scheduler()
+        self.loop = ProcessLoop(self._scheduler, "server", lambda text, error: pytest.fail(text))
+        self.longest_wait_s = 0.0
+        self.outcomes: Counter[str] = Counter()
+        self.stored_at: list[float] = []
+
+    async def call(self, request: HookRequest) -> HookResult:
+        now = self.loop.time()
+        ends_at = now + 0.001
+        if self.random.random() >= self._passed:
+            starts_at = max(now, self._free_at[0])
+            ends_at = starts_at + self.check_s()
+            heapq.heapreplace(self._free_at, ends_at)
+            self.longest_wait_s = max(self.longest_wait_s, starts_at - now)
+        await asyncio.sleep(ends_at - now)
+        return STORE
+
+    def add_node(self, timeout_s: int = 5) -> PreSendHook:
+        return PreSendHook("a", self, ProcessClock(self.loop, 0), timeout_ms=timeout_s * 1000, refuses_on_failure=True)
+
+    async def send(self, hook: PreSendHook, uid: str) -> None:
+        """Send a new message until it gets a result."""
+        request = replace(make_request(self.random.randbytes(8)), from_uid=uid)
+        while True:
+            result = await hook.call(request)
+            self.outcomes[result.outcome] += 1
+            if not result.is_failure:
+                self.stored_at.append(self.loop.time())
+                return
+            await asyncio.sleep(self.random.uniform(0.1, 1))
+
+    async def burst(self, hook: PreSendHook, count: int) -> float:
+        """Send so many messages as fast as the hook allows. Returns the seconds that it took."""
+        started_at, numbers = self.loop.time(), iter(range(count))
+
+        async def send_all(uid: str) -> None:
+            for _ in numbers:
+                await self.send(hook, uid)
+
+        await asyncio.gather(*(send_all(f"user {number}") for number in range(min(count, SENDERS_COUNT))))
+        return self.loop.time() - started_at
+
+    def rate_between(self, start: float, end: float) -> float:
+        return sum(start <= each < end for each in self.stored_at) / (end - start)
+
+    def run(self, work: Callable[[], Awaitable[object]]) -> None:
+        async def wait() -> None:
+            await work()
+
+        task = self.loop.create_task(wait())
+        self._scheduler.run(10_000)
+        assert task.done(), "messages are still waiting"
+        task.result()
+
+
+@pytest.mark.parametrize(("timeout_s", "passed"), [(1, 0), (5, 0), (60, 0), (5, 0.9)])
+def test_30000_checks_get_the_full_rate_of_a_plugin_and_never_wait_long_inside_it(
+    timeout_s: int, passed: float
+) -> None:
+    plugin = Plugin(lambda: 0.01, pool=1, passed=passed)
+    plugin.run(lambda: plugin.burst(plugin.add_node(timeout_s), 30_000))
+    assert plugin.outcomes == {STORED: 30_000}
+    assert plugin.longest_wait_s < 0.8
+    assert plugin.stored_at[-1] < 1.05 * 300 * (1 - passed)
+
+
+@pytest.mark.parametrize("quiet_messages", [0, 3_600])
+def test_the_first_burst_after_a_quiet_hour_does_not_flood_a_plugin_that_has_become_slower(quiet_messages: int) -> None:
+    plugin = Plugin(lambda: 0.0002, pool=1)
+
+    async def work() -> None:
+        hook = plugin.add_node()
+        await plugin.burst(hook, 20_000)
+        plugin.check_s = lambda: 0.01
+        for _ in range(quiet_messages):
+            await plugin.send(hook, "alice")
+            await asyncio.sleep(1)
+        await asyncio.sleep(3_600 - quiet_messages)
+        assert await plugin.burst(hook, 3_000) < 31
+
+    plugin.run(work)
+    assert plugin.longest_wait_s < 0.8
+
+
+def test_a_stall_before_a_burst_does_not_make_slow_responses_seem_normal() -> None:
+    plugin = Plugin(lambda: 4.5, pool=1)
+
+    async def work() -> None:
+        hook = plugin.add_node(10)
+        await plugin.send(hook, "alice")
+        plugin.check_s = lambda: 0.01
+        await plugin.burst(hook, 3_000)
+
+    plugin.run(work)
+    assert plugin.longest_wait_s < 0.8
+
+
+def test_a_plugin_that_restarts_gets_few_checks_at_first() -> None:
+    plugin = Plugin(lambda: 0.0002, pool=1)
+
+    async def work() -> None:
+        hook = plugin.add_node()
+        await plugin.burst(hook, 20_000)
+        hook.disconnect()
+        plugin.check_s = lambda: 0.01
+        plugin.loop.call_later(1, hook.is_connected.set)
+        await plugin.burst(hook, 3_000)
+
+    plugin.run(work)
+    assert plugin.longest_wait_s < 0.8
+
+
+@pytest.mark.parametrize("seed", seeds(range(1)))
+def test_three_nodes_whose_plugins_share_a_database_do_not_flood_it(seed: int) -> None:
+    plugin: Plugin = Plugin(lambda: plugin.random.uniform(0.005, 0.015), pool=1, seed=seed)
+
+    async def join(delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
+        await plugin.burst(plugin.add_node(), 10_000)
+
+    plugin.run(lambda: asyncio.gather(*(join(delay_s) for delay_s in (0, 3, 6))))
+    assert plugin.outcomes == {STORED: 30_000}
+    assert plugin.longest_wait_s < 4, "the word filter allows a message after this time"
+    assert plugin.stored_at[-1] < 1.05 * 300
+
+
+@pytest.mark.parametrize(("timeout_s", "earlier_check_s"), [(3, 2), (5, 2), (5, 0.02)])
+def test_a_plugin_that_needs_2_s_reaches_the_highest_rate_within_a_minute(
+    timeout_s: int, earlier_check_s: float
+) -> None:
+    plugin: Plugin = Plugin(lambda: earlier_check_s if plugin.loop.time() < 1 else 2, pool=UNLIMITED)
+    plugin.run(lambda: plugin.burst(plugin.add_node(timeout_s), 30_000))
+    assert plugin.outcomes == {STORED: 30_000}
+    assert plugin.rate_between(56, 60) == REQUESTS_LIMIT_COUNT / 2
+
+
+@pytest.mark.parametrize("seed", seeds(range(2)))
+@pytest.mark.parametrize(
+    ("passed", "shortest_s", "longest_s", "limit_s"),
+    [(0.5, 0.3, 0.3, 10), (0.9, 0.3, 0.3, 10), (0.5, 2, 2, 70), (0, 0.001, 1, 120)],
+)
+def test_a_plugin_whose_response_times_vary_without_load_is_not_throttled(
+    seed: int, passed: float, shortest_s: float, longest_s: float, limit_s: float
+) -> None:
+    plugin: Plugin = Plugin(
+        lambda: plugin.random.uniform(shortest_s, longest_s), pool=UNLIMITED, passed=passed, seed=seed
+    )
+    plugin.run(lambda: plugin.burst(plugin.add_node(), 10_000))
+    assert plugin.stored_at[-1] < limit_s
+
+
+def test_pauses_of_our_own_event_loop_do_not_throttle_a_plugin() -> None:
+    def check_s() -> float:
+        # No response is read during the first 0.7 s of every two seconds.
+        return max(0.1, 0.7 - (plugin.loop.time() + 0.1) % 2)
+
+    plugin: Plugin = Plugin(check_s, pool=UNLIMITED)
+    plugin.run(lambda: plugin.burst(plugin.add_node(), 20_000))
+    assert plugin.stored_at[-1] < 15
+
+
+def test_a_plugin_that_suddenly_misses_the_timeout_gets_fewer_checks_until_it_has_caught_up() -> None:
+    plugin: Plugin = Plugin(lambda: 0.01 if plugin.loop.time() < 5 else 0.1, pool=1)
+    plugin.run(lambda: plugin.burst(plugin.add_node(1), 1_500))
+    assert plugin.outcomes[STORED] == 1_500
+    assert plugin.stored_at[-1] < 1.15 * 105
+
+
+def test_slow_scans_of_files_do_not_delay_texts() -> None:
+    plugin = Plugin(lambda: 20, pool=UNLIMITED)
+
+    async def work() -> None:
+        hook = plugin.add_node(60)
+        upload = replace(make_request(), files=[NewFile("wkfile", 1, "image/png")])
+        scans = asyncio.gather(*(hook.call(upload) for _ in range(20)))
+        await asyncio.sleep(1)
+        plugin.check_s = lambda: 0.01
+        assert await plugin.burst(hook, 5) < 0.1
+        await scans
+
+    plugin.run(work)
+
+
+def test_a_hook_can_send_messages_through_the_api_while_it_checks_a_burst() -> None:
+    plugin = Plugin(lambda: 0.01, pool=UNLIMITED)
+
+    async def send_notice(request: HookRequest) -> HookResult:
+        if request.session:
+            assert not (await hook.call(make_request(session=0))).is_failure
+        return await plugin.call(request)
+
+    hook = plugin.add_node()
+    hook.client = FakeHookClient(send_notice)
+    plugin.run(lambda: plugin.burst(hook, 100))
+    assert plugin.outcomes == {STORED: 100}
+
+
+def test_the_messages_of_one_sender_do_not_time_out_one_after_the_other_at_a_frozen_hook() -> None:
+    plugin = Plugin(lambda: 1_000, pool=UNLIMITED)
+
+    async def work() -> None:
+        hook = plugin.add_node(1)
+        results = await asyncio.gather(*(hook.call(make_request(b"%d" % number)) for number in range(500)))
+        assert all(each.is_failure for each in results)
+        assert plugin.loop.time() < 3
+
+    plugin.run(work)
