@@ -13,7 +13,7 @@ from tests.pre_send_hooks.fake_hooks import FakeHookClient, make_request
 from tests.simulation.loop import ProcessClock, ProcessLoop, Scheduler
 from tests.support.seeds import seeds
 from wukong.pre_send_hooks.hook import REQUESTS_LIMIT_COUNT, STORED, PreSendHook
-from wukong.pre_send_hooks.messages import STORE, HookRequest, HookResult, NewFile
+from wukong.pre_send_hooks.messages import STORE, HookFailed, HookOverloaded, HookRequest, HookResult, NewFile
 
 pytestmark = pytest.mark.slow
 
@@ -236,3 +236,37 @@ def test_the_messages_of_one_sender_do_not_time_out_one_after_the_other_at_a_fro
         assert plugin.loop.time() < 3
 
     plugin.run(work)
+
+
+class RateLimitedHook(Plugin):
+    """Allows five requests a second, in bursts of five, and none from second 10 to 15. It raises `error` for others."""
+
+    def __init__(self, error: type[HookFailed], seed: int) -> None:
+        super().__init__(lambda: 0.02, pool=UNLIMITED, seed=seed)
+        self._error = error
+        self._allowed_at = 0.0
+
+    async def call(self, request: HookRequest) -> HookResult:
+        now = self.loop.time()
+        if now < self._allowed_at or 10 <= now < 15:
+            await asyncio.sleep(0.002)
+            raise self._error("too many requests")
+        self._allowed_at = max(self._allowed_at, now - 0.8) + 0.2
+        return await super().call(request)
+
+
+@pytest.mark.parametrize("seed", seeds(range(2)))
+@pytest.mark.parametrize("error", [HookFailed, HookOverloaded])
+def test_a_hook_with_a_rate_limit_catches_up_after_five_seconds_of_errors(seed: int, error: type[HookFailed]) -> None:
+    backend = RateLimitedHook(error, seed)
+
+    async def work() -> None:
+        hook, sends = backend.add_node(1), []
+        for number in range(200):
+            sends.append(asyncio.ensure_future(backend.send(hook, f"user {number}")))
+            await asyncio.sleep(0.4)
+        assert all(each.done() for each in sends)
+
+    backend.run(work)
+    # Only status 429 proves that a message is not at fault.
+    assert backend.outcomes[STORED] >= (200 if error is HookOverloaded else 197)

@@ -38,8 +38,8 @@ log = logging.getLogger(__name__)
 REQUESTS_LIMIT_COUNT: Final = 1_000
 """The most that a concurrency limit of one hook can grow to; further requests wait."""
 FAILURES_LIMIT_COUNT: Final = 5
-"""After this many failures in a row the hook is skipped for PAUSE_S; then one message tests it again. The same
-applies to a single suspect, whose pause also ends when the hook accepts another message."""
+"""After this many failures in a row the hook is skipped for up to PAUSE_S; then one message tests it again. The
+same applies to a single suspect, whose pause also ends when the hook accepts another message."""
 PAUSE_S: Final = 10.0
 FAULTS_LIMIT_COUNT: Final = 5
 """A message is refused for good after this many failures that count against it, see wukong/util/poison.py. It may crash
@@ -375,9 +375,16 @@ class PreSendHook:
         if was_sent and len(self._failed_senders) < FAILURES_LIMIT_COUNT:
             self._failed_senders.add(uid)
         if self._is_down:
-            # A hook that a suspect has crashed is unreachable only briefly, and all senders wait for it.
-            may_be_crash = self.refuses_on_failure and len(self._failed_senders) < FAILURES_LIMIT_COUNT
-            self._retry_at = self.clock.monotonic() + (_RESEND_DELAY_S if may_be_crash else PAUSE_S)
+            self._retry_at = self.clock.monotonic() + self._choose_pause_s()
+
+    def _choose_pause_s(self) -> float:
+        if not self.refuses_on_failure:
+            return PAUSE_S
+        # All senders wait for this hook. If a suspect has crashed it, it is unreachable only briefly.
+        if len(self._failed_senders) < FAILURES_LIMIT_COUNT:
+            return _RESEND_DELAY_S
+        # A hook at its rate limit fails just after a success. With long pauses, it would never catch up.
+        return min(PAUSE_S, max(_RESEND_DELAY_S, self.clock.monotonic() - self._succeeded_at))
 
     def _is_at_fault(self, request: HookRequest, *, is_overload: bool) -> bool:
         """Count a hook's failure on a message, and return whether the message itself is the cause.
