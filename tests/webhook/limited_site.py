@@ -13,6 +13,9 @@ from tests.webhook.backend import NOTIFY, WebhookEnvironment
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.webhook.transport import DeliveryFailed, Outcome
 
+HANGS = -1
+"""In place of a status: there is no response."""
+
 
 class Request(NamedTuple):
     at: float
@@ -33,6 +36,8 @@ class LimitedBackend:
     odd_status: int = 429
     outage_status: int = 0
     """The answer to all requests; 0 while there is no outage."""
+    is_unlucky: Callable[[], bool] = lambda: False
+    """Whether to answer 429 to the next request, whatever its content and the rate are."""
     requests: list[Request] = field(default_factory=list)
     accepted_at: dict[tuple[str, int], float] = field(default_factory=dict)
     name = "backend"
@@ -47,6 +52,9 @@ class LimitedBackend:
         if status == 200 and any(item["channel_id"].startswith("odd") for item in items):
             status = self.odd_status
         self.requests.append(Request(loop.time(), len(items), status))
+        if status == HANGS:
+            await asyncio.sleep(10)
+            raise DeliveryFailed("timed out", Outcome.UNANSWERED)
         if status != 200:
             await asyncio.sleep(0.002)
             raise DeliveryFailed(
@@ -65,7 +73,7 @@ class LimitedBackend:
         if self.per_second < math.inf:
             self._tokens = min(self.burst, self._tokens + self.per_second * (now - self._filled_at))
             self._filled_at = now
-        if self._tokens < 1 or self._running >= self.pool:
+        if self._tokens < 1 or self._running >= self.pool or self.is_unlucky():
             return 429
         self._tokens -= 1
         return 200

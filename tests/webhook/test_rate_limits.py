@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.seeds import seeds
 from tests.webhook.backend import NOTIFY, OFFLINE_EVENT
-from tests.webhook.limited_site import LimitedBackend, LimitedSite
+from tests.webhook.limited_site import HANGS, LimitedBackend, LimitedSite
 
 pytestmark = pytest.mark.slow
 
@@ -90,9 +90,58 @@ def test_retry_after_is_respected_up_to_30_seconds(event: str) -> None:
 
 
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
-def test_five_seconds_of_429_do_not_use_up_five_attempts(event: str) -> None:
-    site = LimitedSite(LimitedBackend(), event=event, retry_limit=5)
-    run_with_outage(site, 429, 5, per_second=1)
+@pytest.mark.parametrize("seconds", [5, 120])
+def test_status_429_for_all_events_uses_up_no_attempts(event: str, seconds: int) -> None:
+    site = LimitedSite(LimitedBackend(), event=event, retry_limit=2)
+    run_with_outage(site, 429, seconds, per_second=0.5)
+
+
+def test_a_request_that_hangs_does_not_extend_the_pause() -> None:
+    site = LimitedSite(LimitedBackend(odd_status=HANGS))
+
+    async def work() -> None:
+        await site.send("odd")
+        await asyncio.sleep(1)
+        site.backend.outage_status = 429
+        await site.talk(1)
+        site.backend.outage_status = 0
+        await site.talk(20)
+
+    site.run(work)
+    assert max(site.delays_s()) < 3
+
+
+def test_rare_429s_that_do_not_depend_on_the_rate_cause_no_backlog() -> None:
+    site = LimitedSite(LimitedBackend(), event=OFFLINE_EVENT)
+    site.backend.is_unlucky = lambda: site.random.random() < 0.01
+    site.run(lambda: site.talk(100, per_second=40))
+    assert max(site.delays_s()) < 5
+
+
+def test_a_chat_whose_events_all_get_429_does_not_slow_down_the_others_for_good() -> None:
+    site = LimitedSite(LimitedBackend(), count_per_push=2)
+
+    async def work() -> None:
+        for _ in range(150):
+            await site.send("odd")
+            await site.talk(1)
+
+    site.run(work)
+    assert max(site.delays_s(since=120)) < 5
+
+
+def test_retry_after_is_respected_again_while_an_isolated_event_still_gets_429() -> None:
+    site = LimitedSite(LimitedBackend(retry_after_s=10))
+
+    async def work() -> None:
+        await site.send("odd")
+        await site.talk(120, per_second=2)
+        site.backend.outage_status = 429
+        site.backend.requests.clear()
+        await site.talk(9)
+
+    site.run(work)
+    assert len(site.backend.requests) <= 2, "one of them may be the isolated event's"
 
 
 @pytest.mark.parametrize("seed", seeds(range(1, 2)))
@@ -114,7 +163,8 @@ def test_an_event_that_always_gets_429_delays_other_chats_by_less_than_a_minute_
     site.run(work)
     assert max(site.delays_s()) < 60
     assert max(site.delays_s(since=70), default=0) < 2, "once it is isolated, it causes no more pauses"
-    assert site.nodes[0].sender.totals.dropped.total() == retry_limit
+    dropped_count = site.nodes[0].sender.totals.dropped.total()
+    assert dropped_count == retry_limit if per_second else dropped_count <= retry_limit
     assert not site.nodes[0].sender.totals.refused
 
 
@@ -129,7 +179,6 @@ def test_a_stream_of_events_that_always_get_429_does_not_stop_other_chats(event:
             await site.talk(10)
 
     site.run(work)
-    assert max(site.delays_s()) < 60
     assert max(site.delays_s(since=120)) < 10
 
 

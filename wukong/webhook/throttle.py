@@ -13,8 +13,10 @@ FIRST_PAUSE_S = 0.1
 GAP_MIN_S = 0.001
 GAP_LIMIT_S = 1.0
 GAP_HALF_LIFE_S = 5.0
+# It doubles only if the previous pause ended less than this many lengths of a pause ago.
+FREQUENT_PAUSES = 5
 # An event is a suspect, which may be the cause of its 429s, if it would still be waiting this long after the first one.
-SUSPECT_AFTER_S = 40.0
+SUSPECT_AFTER_S = 35.0
 # After a rate limit has been proven, no event is a suspect for this long, so that the backlog goes in full requests.
 RATE_LIMITED_S = 10.0
 # While there is a suspect, 429s may outnumber accepted requests by this many before they cause a pause. That is
@@ -22,6 +24,8 @@ RATE_LIMITED_S = 10.0
 SKIPPED_PAUSES_LIMIT = 10
 # The gap while requests are halved to find a suspect. In a burst, a rate limit would also reject the harmless halves.
 SEARCH_GAP_S = 0.2
+# After a pause, a request waits for the previous one at most this long. A 429 comes quickly, and a request may hang.
+PROBE_S = 0.1
 
 
 class Throttle:
@@ -32,7 +36,9 @@ class Throttle:
         """No request starts before this time: the end of a pause, or of the gap after the last request."""
         self.paused_until = 0.0
         self.pauses_in_a_row = 0
-        """Pauses since the backend last accepted a request. Until it does so again, it gets one request at a time."""
+        """Pauses since the backend last accepted a request."""
+        self.probing_until = 0.0
+        """After such a pause, the next request waits until this time for the end of those in progress."""
         self.has_suspect = False
         """At the last 429, an event had waited so long that it may be the cause."""
         self._pause_limit_s = pause_limit_s
@@ -45,14 +51,21 @@ class Throttle:
         # The events of the oldest request with 429 that may have been caused by its content, and when it failed.
         self._watched: Sequence[tuple[EventQueue, int]] = ()
         self._watched_at = 0.0
+        # The last 429, except for those of isolated suspects.
+        self._overloaded_at = 0.0
 
     def record_start(self, now: float) -> None:
         """Begin the gap after a request that starts now."""
+        self.probing_until = now + PROBE_S
         if self._gap_s:
             gap_s = self._gap_at(now)
             self.next_at = now + gap_s
             if gap_s < GAP_MIN_S:
                 self._gap_s = 0.0
+
+    def is_probing(self, now: float) -> bool:
+        """Whether a new request must wait for the end of those in progress."""
+        return self.pauses_in_a_row > 0 and now < self.probing_until
 
     @property
     def is_active(self) -> bool:
@@ -78,18 +91,16 @@ class Throttle:
         """Pause after a 429 for these events, given by queue and id, unless one event may be the cause.
 
         Returns whether this is the first pause since the backend last accepted a request."""
-        for queue, event_id in events:
-            if (attempts := queue.in_flight[event_id]).overloads == 1:
-                attempts.overloaded_at = now
-        queue, event_id = events[0]
-        first = queue.in_flight[event_id]
+        attempts = [queue.in_flight[event_id] for queue, event_id in events]
+        for each in attempts:
+            if each.overloads == 1:
+                each.overloaded_at = now
         backoff = backoff_s(self.pauses_in_a_row + 1, FIRST_PAUSE_S, self._pause_limit_s, self._rng)
-        pause_s = min(first.retry_after_s + backoff, self._pause_limit_s)
+        pause_s = min(attempts[0].retry_after_s + backoff, self._pause_limit_s)
         suspect_before = now + pause_s - SUSPECT_AFTER_S
-        if queue.credit == ISOLATED and first.overloaded_at < suspect_before:
+        if _is_isolated_suspect(events[0][0], suspect_before):
             return False  # only this queue waits, for its own timer
-        if not any(queue.is_overloaded(event_id) for queue, event_id in self._watched):
-            self._watched, self._watched_at = events, now
+        self._watch(events, now)
         self.has_suspect = self._watched_at < suspect_before
         if now < self.paused_until:
             # The request had started before the pause.
@@ -103,10 +114,26 @@ class Throttle:
             return self.pauses_in_a_row == 1
         return False
 
+    def _watch(self, events: Sequence[tuple[EventQueue, int]], now: float) -> None:
+        """Watch these events instead of the earlier ones, unless one of those may still be a suspect."""
+        # While more 429s follow, their cause may be further events like an isolated one.
+        is_series = now < self._overloaded_at + SUSPECT_AFTER_S
+        waiting = [queue for queue, event_id in self._watched if queue.is_overloaded(event_id)]
+        if not any(is_series or queue.credit != ISOLATED for queue in waiting):
+            self._watched, self._watched_at = events, now
+        self._overloaded_at = now
+
     def _pause(self, pause_s: float, now: float) -> None:
         self._gap_s = self._gap_at(now)
-        if self._has_accepted_retry:
+        # A rare pause costs little, and a gap would not prevent a 429 that doesn't depend on our rate.
+        if self._has_accepted_retry and now - self.paused_until < FREQUENT_PAUSES * pause_s:
             self._gap_s = min(2 * max(self._gap_s, GAP_MIN_S), GAP_LIMIT_S)
         self._has_accepted_retry, self._skipped_pauses = False, 0
         self.pauses_in_a_row += 1
         self.next_at = self.paused_until = self._gap_set_at = now + pause_s
+
+
+def _is_isolated_suspect(queue: EventQueue, suspect_before: float) -> bool:
+    return queue.credit == ISOLATED and any(
+        each.overloads and each.overloaded_at < suspect_before for each in queue.in_flight.values()
+    )
