@@ -76,6 +76,13 @@ def test_status_429_causes_a_pause_and_then_a_larger_request(retry_after_s: int,
         assert following.events_count >= failed.events_count
 
 
+def test_a_long_overload_gets_only_one_series_of_requests_despite_retry_after() -> None:
+    site = LimitedSite(LimitedBackend(retry_after_s=12))
+    run_with_outage(site, 429, 300, per_second=5)
+    rejected = [each for each in site.backend.requests if each.status == 429]
+    assert sum(later.at - earlier.at < 12 for earlier, later in pairwise(rejected)) < 30
+
+
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 def test_retry_after_is_respected_up_to_30_seconds(event: str) -> None:
     site = LimitedSite(LimitedBackend(retry_after_s=3_600, outage_status=429), event=event)

@@ -128,7 +128,10 @@ class Throttle:
         # A rare pause costs little, and a gap would not prevent a 429 that doesn't depend on our rate.
         if self._has_accepted_retry and now - self.paused_until < FREQUENT_PAUSES * pause_s:
             self._gap_s = min(2 * max(self._gap_s, GAP_MIN_S), GAP_LIMIT_S)
-        self._has_accepted_retry, self._skipped_pauses = False, 0
+        self._has_accepted_retry = False
+        # A backend that accepts nothing at all is searched only once, and then gets its pauses.
+        if not self.pauses_in_a_row:
+            self._skipped_pauses = 0
         self.pauses_in_a_row += 1
         self.next_at = self.paused_until = self._gap_set_at = now + pause_s
 
