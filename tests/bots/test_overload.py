@@ -77,8 +77,8 @@ class Program:
         return b"{}"
 
 
-def ask(program: Program, count: int, interval_s: float = 0) -> None:
-    """Send questions in separate chats, and wait until none is left."""
+def ask(program: Program, count: int, interval_s: float = 0, per_chat_count: int = 1) -> None:
+    """Send questions, by default in separate chats, and wait until none is left."""
 
     async def scenario() -> None:
         async with bot_environment() as env:
@@ -86,7 +86,7 @@ def ask(program: Program, count: int, interval_s: float = 0) -> None:
             client.request = program.request
             await env.bind("helper", "http://127.0.0.1/unused")
             for number in range(count):
-                program.asked_s[number], uid = now_s(), f"u{number}"
+                program.asked_s[number], uid = now_s(), f"u{number // per_chat_count}"
                 await env.say(ChannelId(PERSON, person_id(uid, "helper")), str(number), uid)
                 await asyncio.sleep(interval_s)
             while env.bots._bots:
@@ -116,6 +116,12 @@ def test_a_burst_over_the_rate_limit_loses_no_question(error: Callable[[], Excep
     program = Program(answer_s=0.05, per_s=per_s, error=error)
     ask(program, count)
     assert len(program.waited_s) == count
+
+
+def test_a_burst_with_several_questions_in_each_chat_loses_none() -> None:
+    program = Program(answer_s=2, per_s=1, error=error_event)
+    ask(program, 240, per_chat_count=4)
+    assert len(program.waited_s) == 240
 
 
 @pytest.mark.parametrize("error", [lambda: BadResponse("timed out"), lambda: Unreachable("HTTP 504", is_response=True)])

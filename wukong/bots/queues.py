@@ -25,8 +25,6 @@ class ChatQueue:
     """The question to send next: the first one, or while that one keeps failing, another one in turn with it."""
     first: Suspect = field(default_factory=Suspect)
     """The failures of the first question."""
-    recovered_count: int = 0
-    """The bot's `recovered_count` at the last of these failures."""
     timer: asyncio.TimerHandle | None = None
     attempt: asyncio.Task[None] | None = None
     """The task that is sending a question."""
@@ -60,8 +58,8 @@ class BotQueues:
         self.unreachable_count = 0
         self.retry_timer: asyncio.TimerHandle | None = None
         self.poison = PoisonDetector()
-        # Questions that were answered after they had failed.
-        self.recovered_count = 0
+        # Until then the program counts as overloaded, because it has answered a question on which it had failed.
+        self.overloaded_until_s = 0.0
         self.last_error = ""
         self.failing_since = 0.0
 

@@ -420,7 +420,7 @@ class Bots:
         bot.limit.record_success()
         bot.poison.record_success(request)
         if queue.first.failures and not queue.index:
-            bot.recovered_count += 1
+            bot.overloaded_until_s = asyncio.get_running_loop().time() + RETRY_LIMIT_S
 
     def _has_master_session(self, uid: str) -> bool:
         """Whether a bot's user is logged in with a master device, in which case the program does not answer.
@@ -485,8 +485,7 @@ class Bots:
     def _count_failure(self, bot: BotQueues, queue: ChatQueue) -> None:
         """Count a failure of a chat's first question, but clear its faults if the program seems overloaded."""
         # An overloaded program also fails on questions that it answers later, whatever its error looks like.
-        is_overloaded = bot.recovered_count > queue.recovered_count
-        queue.recovered_count = bot.recovered_count
+        is_overloaded = asyncio.get_running_loop().time() < bot.overloaded_until_s
         # Repeating slow failures that often would use up the program's concurrent requests.
         if is_overloaded and not queue.is_attempt_slow and queue.first.failures < LONE_ATTEMPTS_LIMIT_COUNT:
             queue.first.faults = 0
