@@ -92,7 +92,9 @@ class Machine:
             time.sleep(0.5)
         raise Failed(f"the test container did not boot; the end of its log:\n{log.read_text(errors='replace')[-2000:]}")
 
-    def run(self, script: str, directory: str = "/root", *, succeeds: bool = True) -> str:
+    def run(
+        self, script: str, directory: str = "/root", *, succeeds: bool = True, timeout_s: int = COMMAND_TIMEOUT_S
+    ) -> str:
         """Run commands as root until one fails, and return their output."""
         shell = ["bash", "-o", "pipefail", "-ec", f"cd {directory}\n{script}"]
         done = subprocess.run(
@@ -102,7 +104,7 @@ class Machine:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=COMMAND_TIMEOUT_S,
+            timeout=timeout_s,
             check=False,
         )
         if (done.returncode == 0) != succeeds:

@@ -28,6 +28,7 @@ ROOT = Path(__file__).parents[3]
 EARLIER_COMMIT, EARLIER_VERSION = "2b934920", "0.8.0"
 """The last release whose guide installs a clone."""
 CONNECTIONS = 2_000
+RESTORE_TIMEOUT_S = 120
 EXIT_SKIPPED = 77
 
 
@@ -133,14 +134,48 @@ def operate(machine: Machine, guide: Guide) -> None:
     say("ok: a typo fails `systemctl restart`")
 
 
+def check_closed_after_reboot(machine: Machine) -> None:
+    machine.reboot()
+    machine.run("systemctl is-active wukong nginx app wukong-backup.timer", succeeds=False)
+
+
 def restore(machine: Machine, guide: Guide) -> None:
-    machine.run("systemctl stop wukong; rm -r /var/lib/wukong/wukongdata")
-    headings = ("Prepare a shell", "Recover from a lost machine", "Create the new cluster", "On one machine")
-    steps = [block for heading in (*headings, "Finish a restore") for block in guide.blocks("restoring.md", heading)]
-    machine.run("".join(steps))
+    """Follow the written recovery on the same machine, which reboots while it has no data."""
+
+    def follow(*headings: str) -> None:
+        steps = [block for each in ("Prepare a shell", *headings) for block in guide.blocks("restoring.md", each)]
+        machine.run("".join(steps), timeout_s=RESTORE_TIMEOUT_S)
+
+    follow("Close the site", "Recover from a lost machine")
+    machine.run("rm -rf /var/lib/wukong/wukongdata")
+    check_closed_after_reboot(machine)
+    follow("Create the new cluster", "On one machine")
+    # Otherwise a wait that needs the app could end before the server has missed it.
+    machine.run("while su - wukong -c 'wukong cluster status --check'; do sleep 1; done", timeout_s=RESTORE_TIMEOUT_S)
+    follow("Finish a restore", "Open the site")
+    machine.reboot()
+    machine.run("systemctl is-active wukong-backup.timer")
     chat(machine, "find", "first.txt")
     chat(machine, "find", "second.txt")
-    say("ok: a restore brings back the messages and files")
+    say("ok: a restore with a reboot and a stopped app brings back the messages and files")
+
+
+def prepare_new_machine(machine: Machine, guide: Guide) -> None:
+    """Remove what `wukong setup` and the server have written, and install the saved files again."""
+    machine.run("""
+        systemctl disable --now wukong wukong-backup.timer app
+        mkdir /srv/saved
+        mv /var/lib/wukong/wk.yaml /etc/wukong/backup.env /srv/saved
+        cp /srv/app/backend.env /srv/saved
+        rm -r /var/lib/wukong/wukongdata /etc/systemd/system/wukong* /etc/nginx/conf.d/wukong.conf
+        systemctl daemon-reload
+    """)
+    # An operator may have prepared the shell already.
+    steps = guide.block("restoring.md", "Prepare a shell") + "cd /srv/saved\n"
+    machine.run_and_agree(steps + guide.block("restoring.md", "Prepare a new machine"))
+    expect("masked", machine.run("systemctl reload-or-restart nginx", succeeds=False))
+    check_closed_after_reboot(machine)
+    say("ok: a prepared machine stays closed after a reboot, and after setup's command for nginx")
 
 
 def move_directories(machine: Machine) -> None:
@@ -263,6 +298,8 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
             install(machine, guide, wheel)
             use(machine, guide)
             operate(machine, guide)
+            restore(machine, guide)
+            prepare_new_machine(machine, guide)
             restore(machine, guide)
             move_directories(machine)
     if only != "install":

@@ -19,7 +19,7 @@ from tests.cli.cluster.dev_process import free_base_port
 from tests.support.debian import program
 from tests.support.files import file_settings, stored_files
 from tests.support.pages import DOCS, Block, blocks_of, contains_lines, ports_of, sandbox
-from tests.support.server import ServerProcess
+from tests.support.server import ServerProcess, free_ports
 from wukong.backup.times import format_time
 
 pytestmark = [pytest.mark.timeout(280), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
@@ -43,6 +43,7 @@ class Site:
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.variables = folder, {}
+        self.starts_at_boot = True
         self.node = ServerProcess(
             folder / "node", {"managerToken": TOKEN, "wukong": {"slotCount": 2, "files": file_settings()}}
         )
@@ -85,7 +86,7 @@ class Site:
             "WUKONG_API": self.node.http_url,
             "WUKONG_TOKEN": TOKEN,
         }
-        text = text.replace(" /backups", f" {self.folder}/backups")
+        text = text.replace(" /backups", f" {self.folder}/backups").replace("http://127.0.0.1:5001", self.node.http_url)
         done = subprocess.run(
             ["bash", "-uc", text], env=environment, cwd=self.folder, capture_output=True, text=True, check=False
         )
@@ -94,12 +95,17 @@ class Site:
 
     def follow(self, section: str, first_block: int = 0, **replacements: str) -> str:
         """Run the lines of a section's shell blocks, without those of its subsections. Returns their output."""
+        if "#close-the-site" in SECTIONS[section]:
+            self.follow("Close the site")
         script = "".join(each.text for each in blocks_of(SECTIONS[section])[first_block:] if each.language == "sh")
         assignments, output = "", ""
         for line in script.replace(" && systemctl", "\nsystemctl").splitlines():
             if line.startswith("systemctl stop") and line.endswith(" wukong"):
                 self.node.stop()
-            elif line == "systemctl start wukong":
+            elif line == "systemctl disable wukong":
+                self.starts_at_boot = False
+            elif line == "systemctl enable --now wukong":
+                self.starts_at_boot = True
                 self.node.start()
             elif not line.startswith("systemctl"):
                 for old, new in {EXAMPLE_TIME: self.time, **replacements}.items():
@@ -107,8 +113,25 @@ class Site:
                 if re.match(r"\w+=", line):
                     assignments += f"{line}\n"
                 else:
+                    # A wait that can't end fails the test instead of hanging.
+                    line = line.replace("do sleep 5; done", "do ((SECONDS < 60)) || exit; sleep 0.2; done")
                     output += self.shell(assignments + line)
+                    assert self.node.data_dir.exists() or not self.starts_at_boot, (
+                        "a reboot would start an empty server"
+                    )
         return output
+
+    def stop_backend(self) -> None:
+        """Give the server a webhook at which nothing listens, and make each start wait until it has noticed that."""
+        (port,) = free_ports(1)
+        self.node.settings["webhook"] = {"httpAddr": f"http://127.0.0.1:{port}/webhook"}
+        start = self.node.start
+
+        def start_without_backend() -> None:
+            start()
+            self.shell("until wukong cluster status | grep -q 'webhook.httpAddr'; do sleep 0.2; done")
+
+        self.node.start = start_without_backend
 
 
 @pytest.fixture
@@ -143,6 +166,25 @@ def test_backups_are_taken_and_a_time_is_restored(site: Site) -> None:
     assert site.payloads() == latest
 
 
+@pytest.mark.parametrize(
+    "sections",
+    [("Restore to a point in time", "Finish a restore"), ("Recover a single server",)],
+    ids=lambda sections: sections[-1],
+)
+def test_the_waits_of_a_restore_end_while_the_backend_is_stopped(site: Site, sections: tuple[str, ...]) -> None:
+    site.stop_backend()
+    for section in sections:
+        site.follow(section)
+    site.shell("wukong cluster status --check", succeeds=False)
+    assert site.payloads() == site.before
+    assert site.starts_at_boot
+
+
+def test_a_prepared_machine_starts_nothing_at_boot() -> None:
+    (block,) = blocks_of(SECTIONS["Prepare a new machine"])
+    assert re.findall("systemctl .*", block.text) == ["systemctl mask --now nginx"]
+
+
 def test_the_old_cluster_returns_after_a_restore_that_has_adopted_its_files(site: Site) -> None:
     site.send()
     latest = site.payloads()
@@ -156,8 +198,7 @@ def test_the_old_cluster_returns_after_a_restore_that_has_adopted_its_files(site
     site.shell('mv "$DATA" "$DATA.restored" && mv "$DATA".old-* "$DATA"')
     site.node.start()
     site.shell("for _ in $(seq 12); do wukong files adopt --yes && exit; sleep 5; done; exit 1")
-    # The status may be half a second old, and so still show the previous owner of the files.
-    output = site.shell("sleep 0.5 && wukong cluster status --check && wukong backup /backups")
+    output = site.shell("wukong backup /backups")
     (retire_restored,) = re.findall(r"restored from cluster .*\n.*\n.*(wukong backup retire .*)", output)
     site.shell(f"{retire_restored} && wukong backup job /backups")
     assert site.payloads() == latest
