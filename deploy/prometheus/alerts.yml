@@ -325,7 +325,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the TLS certificate of {{ $labels.of }} has expired, or expires within two weeks"
-          what: "Renew the certificate files specified in wssConfig. The node reloads them within seconds, or logs why it cannot."
+          what: "Suggested fix: {{ $labels.advice }}."
 
       - alert: FilesRunOut
         expr: >-

@@ -195,6 +195,16 @@ def move_directories(machine: Machine) -> None:
     say("ok: files and backups work in other directories")
 
 
+def let_certificate_expire(machine: Machine) -> None:
+    """The service must reach nginx from its sandbox, and get the certificate of its own site instead of the default."""
+    folder = "/etc/letsencrypt/live/im.example.com"
+    trust_own_certificate(machine, "im.example.com", f"{folder}/fullchain.pem", f"{folder}/privkey.pem", days=5)
+    status = "su - wukong -c 'wukong cluster status --check'"
+    machine.run(f"systemctl reload nginx; for _ in $(seq 60); do {status} | grep certificate && break; sleep 1; done")
+    expect("the TLS certificate of its proxy expires in 4 d", machine.run(status))
+    say("ok: the status warns of nginx's certificate, and still lets the node stop")
+
+
 def install_earlier(machine: Machine, earlier: Guide) -> None:
     """Follow the earlier release's own guide, with the edits that it asks for."""
     clone = machine.copy_in(earlier.checkout, "earlier")
@@ -302,6 +312,7 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
             prepare_new_machine(machine, guide)
             restore(machine, guide)
             move_directories(machine)
+            let_certificate_expire(machine)
     if only != "install":
         with fresh_machine(work / "upgraded", downloads) as machine:
             install_earlier(machine, earlier)

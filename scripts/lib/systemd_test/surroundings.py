@@ -20,11 +20,11 @@ WantedBy=multi-user.target
 """
 
 
-def trust_own_certificate(machine: Machine, host: str, certificate: str, key: str) -> None:
+def trust_own_certificate(machine: Machine, host: str, certificate: str, key: str, days: int = 30) -> None:
     machine.run(f"""
         mkdir -p $(dirname {certificate})
         openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={host} -addext subjectAltName=DNS:{host} \\
-            -out {certificate} -keyout {key}
+            -days {days} -out {certificate} -keyout {key}
         cp {certificate} /usr/local/share/ca-certificates/{host}.crt
         update-ca-certificates
     """)

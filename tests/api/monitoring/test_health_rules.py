@@ -432,6 +432,15 @@ NODE_CASES = {
         NodeMetrics(certificate_left_s=0),
         ["error node 7: the TLS certificate for clients has expired, so clients reject it"],
     ),
+    "a proxy's certificate that expires soon": (
+        NodeMetrics(proxy_certificate_left_s=13 * 86_400 + 9),
+        ["warning node 7: the TLS certificate of its proxy expires in 13 d"],
+    ),
+    "a proxy's expired certificate": (
+        NodeMetrics(proxy_certificate_left_s=0),
+        ["warning node 7: the TLS certificate of its proxy has expired, so clients reject it"],
+    ),
+    "a proxy's valid certificate": (NodeMetrics(proxy_certificate_left_s=14 * 86_400), []),
     "a valid certificate": (NodeMetrics(certificate_left_s=90 * 86_400), []),
     "back ends that are down": (
         NodeMetrics(
