@@ -313,6 +313,17 @@ groups:
           summary: "{{ $labels.node }} is returning 5xx for {{ $value | humanize }} requests per second"
           what: "Callers should retry after a 503. A 500 is a bug in the server: check its log for the traceback."
 
+      # The minimum count ignores a few clients with old tokens, which may be the only ones at night.
+      - alert: LoginsFail
+        expr: >-
+          sum by (cluster, job) (increase(wukong_logins_refused_total{reason="2"}[15m])) > 100
+          > 10 * sum by (cluster, job) (increase(wukong_logins_total[15m]))
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "almost all logins fail: {{ $value | humanize }} tokens were rejected in 15 minutes"
+          what: "The log of the nodes gives the reason. Check that wukong.tokenSecret is the secret that your backend signs with, and check the clocks."
+
       - alert: InternalErrors
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="internal_errors"}) > 0
         labels: {severity: warning}

@@ -149,6 +149,21 @@ def test_a_passing_lack_of_memory_raises_no_alert(tmp_path: Path) -> None:
     check(tmp_path, *(firing(series, minute=minute, expected=[], labels=',of="node 1"') for minute in (10, LONG)))
 
 
+def logins(rejected_per_minute: int, accepted_per_minute: int) -> Series:
+    return {
+        'wukong_logins_refused_total{reason="2"}': f"0+{rejected_per_minute}x{LONG}",
+        "wukong_logins_total": f"0+{accepted_per_minute}x{LONG}",
+    }
+
+
+def test_rejected_tokens_raise_an_alert_only_if_they_are_many_and_almost_all(tmp_path: Path) -> None:
+    seen = {(10, 0): ["LoginsFail"], (100, 1): ["LoginsFail"], (5, 0): [], (100, 100): []}
+    only = ',alertname="LoginsFail"'
+    check(
+        tmp_path, *(firing(logins(*rates), minute=LONG, expected=names, labels=only) for rates, names in seen.items())
+    )
+
+
 def found(problem: str) -> Series:
     """Return the series of an error that a node's health check reports."""
     return {f'wukong_problems{{problem="{problem}",level="error",of="node 1"}}': UP}
@@ -210,6 +225,7 @@ RAISED: dict[str, Series] = {
     "ClockJumped": found("clock_jumped"),
     "DataDamaged": found("damaged"),
     "InternalErrors": found("internal_errors"),
+    "LoginsFail": logins(100, 0),
     "CommandsPileUp": {"wukong_commands_in_flight": f"7000x{LONG}"},
     "ApiErrors": {'wukong_http_requests_total{status="503"}': GROWS},
     "FilesRunOut": {"process_open_fds": f"9x{LONG}", "process_max_fds": f"10x{LONG}"},
