@@ -20,12 +20,13 @@ def stream_module() -> Path:
 
 
 @contextmanager
-def running_nginx(folder: Path, https: int, tcp: int, upstreams: Mapping[int, int]) -> Iterator[None]:
+def running_nginx(
+    folder: Path, https: int, tcp: int, upstreams: Mapping[int, int], text: str = NGINX
+) -> Iterator[None]:
     """Listen on two ports. upstreams: the node's real port for each port of the file that the caller uses."""
     nginx = program("nginx", "nginx")
     chain, key = write_certificate(folder)
     folders = "".join(f"{of}_temp_path {folder}/{of};" for of in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
-    text = NGINX
     for original, replacement in {
         **{f"127.0.0.1:{named}": f"127.0.0.1:{real}" for named, real in upstreams.items()},
         "include /etc/nginx/modules-enabled/*.conf;": f"load_module {stream_module()};",
