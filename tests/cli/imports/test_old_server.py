@@ -13,7 +13,6 @@ from wukong.cli.imports.old_server import (
     FIRST_PAGE_MESSAGES,
     PAGE_MESSAGES,
     RECENTS,
-    CommandCursor,
     Conversation,
     Device,
     Header,
@@ -91,10 +90,7 @@ async def test_devices_and_command_cursors() -> None:
         assert await old.all_devices() == [Device("a", 0, 1, hash_token("secret")), Device("b", 2, 0, b"")]
         data.devices["a", 0] = ("******", 1)
         assert await old.all_devices() is None, "stars are nobody's token"
-        assert (await old.command_cursors("a"), await old.command_cursors("b")) == (
-            [],
-            [CommandCursor(ChannelId(*log), 5)],
-        )
+        assert [await old.read_positions(uid) for uid in ("a", "b", "b ")] == [{}, {ChannelId(*log): 5}, None]
         rows = [row async for page in old.message_pages(ChannelId(*log), 0) for row in page]
         assert [row.message_seq for row in rows] == list(range(1, 8))
         assert {row.from_uid for row in rows} == {"a", ""}
@@ -174,3 +170,36 @@ async def test_a_listing_without_creation_times_is_read_whole() -> None:
     data.talks = {f"u{n}": {} for n in range(1_234)}
     async with WithoutTimes(data) as fixture:
         assert len(await reader(fixture).all_users()) == 1_234
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+async def test_doubled_devices_end_no_listing_and_have_their_newest_token(nodes: int) -> None:
+    data = with_log(0)
+    data.devices = {(f"u{n}", 0): (f"t{n}", 0) for n in range(1_234)}
+    data.doubled_devices = {(f"u{n}", 0): "replaced" for n in range(0, 1_234, 100)}
+    async with old_server.OldServer(data, nodes=nodes) as fixture:
+        devices = await reader(fixture).all_devices() or []
+    assert sorted(devices) == sorted(Device(f"u{n}", 0, 0, hash_token(f"t{n}")) for n in range(1_234))
+
+
+async def test_no_doubled_channel_ends_a_listing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each pair of neighbors is doubled in turn, so that some are at the end of a page."""
+    monkeypatch.setattr(reading, "PAGE_ROWS", 20)
+    data = with_log(0)
+    data.members = {(2, f"g{n}"): [] for n in range(50)}
+    async with old_server.OldServer(data) as fixture:
+        old = reader(fixture)
+        for n in range(50):
+            data.doubled_channels = {(2, f"g{n}"), (2, f"g{n + 1}")}
+            assert len(await old.all_channels()) == 50, n
+
+
+async def test_a_chat_that_one_response_omits_is_not_taken_for_deleted() -> None:
+    class Electing(old_server.OldServer):
+        async def _sync(self, request: web.Request) -> web.Response:
+            return self._answer([]) if self.calls[request.path] == 1 else await super()._sync(request)
+
+    data = with_log(30)
+    data.talks["b"] = {GROUP: old_server.Talk(10)}
+    async with Electing(data) as fixture:
+        assert await reader(fixture).conversations("b") == [Conversation(ID, 10, 0, 20, 30)]

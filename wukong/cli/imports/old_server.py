@@ -5,7 +5,9 @@ header. The administrative routes may be missing: their methods then return None
 """
 
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
+from itertools import pairwise
+from operator import attrgetter
 from typing import Any, Final, NamedTuple, TypeVar
 from urllib.parse import quote, unquote
 
@@ -15,7 +17,7 @@ from wukong.channel.schema import ids
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import hash_token
 from wukong.cli.imports.servers import RetryingClient
-from wukong.cli.imports.stream_lanes import Lanes
+from wukong.cli.imports.stream_lanes import Lanes, add_visibilities
 from wukong.client.errors import AnswerTooLarge, ApiRefused
 from wukong.client.requests import channel_body
 from wukong.constants import AGENT, CMD_SUFFIX, MANAGER_UID, PERSON, SETTING_STREAM, SYSTEM_UID
@@ -31,11 +33,10 @@ PAGE_ROWS: Final = 500
 RECENTS: Final = 10
 # Default of the old server's conversation.userMaxCount: the conversations in one response.
 MAX_CONVERSATIONS: Final = 1_000
-# The old server stores once a minute who has command messages to fetch, so its lists lack the newest ones.
-SETTLING_S: Final = 600
-SETTLING_MESSAGES: Final = 500
-# It stores only 100 recipients each time, so a busy server can take hours to store any recipient of a log.
+# The old server stores once a minute who has command messages to fetch, and only 100 recipients each time. A busy
+# server can therefore take hours to store a recipient of a log.
 BACKLOG_S: Final = 24 * 3_600
+SETTLING_MESSAGES: Final = 500
 
 T = TypeVar("T")
 
@@ -107,6 +108,10 @@ class _Listed(msgspec.Struct, frozen=True, kw_only=True):
     readed_to_msg_seq: int = 0
     last_message_seq: int = 0
     created_at: Any = 0  # any: a number in listings with pages
+    updated_at: Any = 0  # any: a number for devices
+
+
+_row_key: Final = attrgetter("channel_id", "channel_type", "uid", "device_flag", "created_at")
 
 
 class _Listing(msgspec.Struct, frozen=True):
@@ -165,7 +170,7 @@ class OldServer:
         self._server = server
         # None until an administrative route was requested.
         self.has_cluster_routes: bool | None = None
-        self.lists_command_cursors = True
+        self.lists_positions = True
         self._nodes: list[_Node] | None = None
 
     async def health(self) -> None:
@@ -211,14 +216,23 @@ class OldServer:
     async def message(self, channel: ChannelId, seq: int) -> MessageRow | None:
         return next((row for row in await self._messages_after(channel, seq - 1, 1) if row.message_seq == seq), None)
 
+    async def has_messages(self, channel: ChannelId) -> bool:
+        return bool(await self._messages_after(channel, 0, 1))
+
     async def _messages_after(self, channel: ChannelId, seq: int, count: int) -> list[MessageRow]:
-        # Any user may read channels other than person channels.
-        login_uid, channel_id = ids.split_pair(channel.id) if channel.type == PERSON else (MANAGER_UID, channel.id)
+        login_uid, channel_id = _reader_of(channel)
         # Request one message that is known already, because the first one of a page has no header.
         span = {"start_message_seq": max(seq, 1), "end_message_seq": 0}
         body = channel_body(channel_id, channel.type, login_uid=login_uid, limit=count + 1, pull_mode=1, **span)
         page = await self._server.post(_Page, "/channel/messagesync", body)
-        return _messages_after_seq(seq, page.messages)[:count]
+        return [await self._add_visibilities(channel, row) for row in _messages_after_seq(seq, page.messages)[:count]]
+
+    async def _add_visibilities(self, channel: ChannelId, row: MessageRow) -> MessageRow:
+        if row.event_meta is None:
+            return row
+        uid, channel_id = _reader_of(channel)
+        message = channel_body(channel_id, channel.type, from_uid=uid, client_msg_no=row.client_msg_no)
+        return msgspec.structs.replace(row, event_meta=await add_visibilities(self._server, message, row.event_meta))
 
     async def last_settled_command(self, log: ChannelId) -> int:
         """Return the message_seq of the last command message that is old enough for its recipients to be stored.
@@ -226,7 +240,9 @@ class OldServer:
         Recipients without a read position on the old server get this one.
         """
         rows = await self._command_log(log, limit=SETTLING_MESSAGES)
-        unsettled = [row.message_seq for row in rows if row.timestamp > time.time() - SETTLING_S]
+        unsettled = [row.message_seq for row in rows if row.timestamp > time.time() - BACKLOG_S]
+        if len(unsettled) >= SETTLING_MESSAGES:
+            return 0  # earlier commands may be recent too
         return min(unsettled) - 1 if unsettled else max((row.message_seq for row in rows), default=0)
 
     async def has_recent_command(self, log: ChannelId) -> bool:
@@ -251,37 +267,51 @@ class OldServer:
     # -- conversations --
 
     async def conversations(self, uid: str) -> list[Conversation]:
-        """Return all conversations of a user, including hidden ones."""
-        listed = await self._server.post(list[_Listed] | None, "/conversation/channels", {"uid": uid})  # type: ignore[arg-type]
-        visible, recents_count = await self._visible_conversations(uid)
-        conversations: dict[ChannelId, Conversation] = {}
-        for row in visible:
+        """Return a user's newest conversations up to conversation.userMaxCount, including hidden ones."""
+        listed = await self._listed_channels(uid)
+        visible = await self._visible_conversations(uid)
+        hidden = await self.conversations_in(uid, listed.difference(visible))
+        # A hidden conversation with messages is deleted. No later pass can undo that, so read both lists again: the old
+        # server also omits a chat while it has no leader, and the chat's first message may just have arrived.
+        if any(each.unread is not None for each in hidden):
+            visible |= await self._visible_conversations(uid)
+            listed &= await self._listed_channels(uid)
+        return [
+            *visible.values(),
+            *(_as_hidden(each) for each in hidden if each.channel in listed and each.channel not in visible),
+        ]
+
+    async def _listed_channels(self, uid: str) -> set[ChannelId]:
+        rows = await self._server.post(list[_Listed] | None, "/conversation/channels", {"uid": uid})  # type: ignore[arg-type]
+        return {ChannelId(row.channel_type, row.channel_id) for row in rows or ()}
+
+    async def _visible_conversations(self, uid: str, count: int = RECENTS) -> dict[ChannelId, Conversation]:
+        """Return the conversations in a user's list. count: the recent messages to request with each."""
+        body = {"uid": uid, "version": 0, "msg_count": count}
+        try:
+            rows = await self._server.post(list[ConversationRow] | None, "/conversation/sync", body)  # type: ignore[arg-type]
+        except AnswerTooLarge:
+            if count == 1:
+                raise
+            return await self._visible_conversations(uid, count // 3)
+        conversations = {}
+        for row in rows or ():
             channel = stored_channel(row, uid)
             recents = row.recents or []
-            deleted_seq = _deleted_seq(recents, recents_count)
+            deleted_seq = _deleted_seq(recents, count)
             # The old server counts deleted messages as unread.
             unread = min([row.unread, *(row.message_seq - deleted_seq for row in recents[:1])])
             conversations[channel] = Conversation(channel, row.readed_to_msg_seq, deleted_seq, unread, _proven_seq(row))
-        channels = (ChannelId(row.channel_type, row.channel_id) for row in listed or ())
-        if hidden := [each for each in channels if each not in conversations and not is_stray_channel(each)]:
-            conversations |= {each.channel: each for each in await self._by_channels(uid, hidden)}
-        return [found for found in conversations.values() if not is_stray_channel(found.channel)]
+        return {channel: each for channel, each in conversations.items() if not is_stray_channel(channel)}
 
-    async def _visible_conversations(self, uid: str) -> tuple[list[ConversationRow], int]:
-        """Return the conversations in a user's list, and the maximum number of recent messages with each."""
-        count = RECENTS
-        while True:
-            body = {"uid": uid, "version": 0, "msg_count": count}
-            try:
-                shown = await self._server.post(list[ConversationRow] | None, "/conversation/sync", body)  # type: ignore[arg-type]
-                return shown or [], count
-            except AnswerTooLarge:
-                if count == 1:
-                    raise
-                count //= 3
+    async def conversations_in(self, uid: str, channels: Iterable[ChannelId]) -> list[Conversation]:
+        """Return a user's conversations in these channels, whether listed or not. They don't show a deletion."""
+        rest, conversations = sorted(each for each in channels if not is_stray_channel(each)), []
+        for at in range(0, len(rest), PAGE_ROWS):
+            conversations += await self._by_channels(uid, rest[at : at + PAGE_ROWS])
+        return conversations
 
     async def _by_channels(self, uid: str, channels: list[ChannelId]) -> list[Conversation]:
-        """Fetch the conversations that a user's list hides: those deleted up to their last message, or empty."""
         channel_rows = [channel_body(_displayed_id(channel, uid), channel.type) for channel in channels]
         body = {"uid": uid, "channels": channel_rows, "msg_count": 1}
         try:
@@ -299,9 +329,8 @@ class OldServer:
         conversations = []
         for channel, row in zip(channels, rows, strict=True):
             # The conversation with the system account is always hidden, deleted or not.
-            is_deleted = row.recents and _displayed_id(channel, uid) != SYSTEM_UID
-            last_seq = row.recents[0].message_seq if row.recents and is_deleted else 0
-            conversations.append(Conversation(channel, row.readed_to_msg_seq, last_seq, None, _proven_seq(row)))
+            unread = row.unread if row.recents and _displayed_id(channel, uid) != SYSTEM_UID else None
+            conversations.append(Conversation(channel, row.readed_to_msg_seq, 0, unread, _proven_seq(row)))
         return conversations
 
     # -- administrative routes --
@@ -328,7 +357,7 @@ class OldServer:
         return [row.uid for row in await self._list("/cluster/users") if row.uid]
 
     async def all_channels(self) -> dict[ChannelId, dict[str, bool]]:
-        """Return the channels that the old server lists, with their `ban` and `disband` flags; no person channels.
+        """Return the channels that the old server lists, with their `ban` and `disband` flags.
 
         Type 1 with a plain uid is a user's own record. The listing omits channels that were created by adding a member.
         """
@@ -339,9 +368,12 @@ class OldServer:
         listing = await self._request_optional(_Listing, "/cluster/channels", **channel_body(channel.id, channel.type))
         return _flags_by_channel((listing.data if listing else None) or []).get(channel, {})
 
-    async def all_logs(self) -> set[ChannelId]:
-        """Return the channels and command logs that have messages, including those in no user's conversation list."""
-        logs: set[ChannelId] = set()
+    async def all_logs(self) -> dict[ChannelId, int]:
+        """Return the channels and command logs with their last seq, including those in no user's conversation list.
+
+        The seq is 0 for an id that was only read, but also for a log whose leader is offline.
+        """
+        logs: dict[ChannelId, int] = {}
         # Each node lists the logs of the slots that it leads.
         for node in await self._all_nodes():
             if node.slot_leader_count and not node.online:
@@ -349,9 +381,9 @@ class OldServer:
                     f"node {node.id} of the old server is offline, and no other node lists its chats yet; start it"
                 )
             rows = await self._list(f"/cluster/nodes/{node.id}/channels") if node.online else []
-            logs.update(ChannelId(row.channel_type, row.channel_id) for row in rows if row.last_message_seq)
+            logs |= {ChannelId(row.channel_type, row.channel_id): row.last_message_seq for row in rows}
         # A message that was sent without `channel_type` is in a log of type 0, which the new server refuses.
-        return {log for log in logs if log.type}
+        return {log: seq for log, seq in logs.items() if log.type}
 
     async def _all_nodes(self) -> list[_Node]:
         if self._nodes is None:
@@ -366,54 +398,62 @@ class OldServer:
 
     async def all_devices(self) -> list[Device] | None:
         """Return all device tokens as hashes, or None if the server does not list them."""
+        newest: dict[tuple[str, int], _Listed] = {}
         try:
-            rows = await self._list("/cluster/devices")
+            # Simultaneous requests give a device two rows, and the old server changes the one that it has cached. It
+            # shows both rows only in the listing of the node that answers, and otherwise only the older row.
+            nodes = [{"node_id": node.id} for node in await self._all_nodes() if node.online]
+            for query in nodes or [{}]:
+                for row in await self._list("/cluster/devices", **query):
+                    key = row.uid, row.device_flag
+                    newest[key] = max(row, newest.get(key, row), key=attrgetter("updated_at"))
         except ApiRefused as refusal:
             if refusal.http_status != 404:
                 raise
             return None
+        rows = newest.values()
         if not self.has_cluster_routes or any(row.token and not row.token.strip("*") for row in rows):
             return None  # masked tokens: this server is a Wukong, which never returns them
         return [Device(row.uid, row.device_flag, row.device_level, hash_token(row.token)) for row in rows if row.uid]
 
-    async def command_cursors(self, uid: str) -> list[CommandCursor]:
-        """Return a user's read positions in the command messages of their channels."""
-        if not self.lists_command_cursors:
-            return []
+    async def read_positions(self, uid: str) -> dict[ChannelId, int] | None:
+        """Return all stored read positions of a user in channels and command logs; None if they are not listed."""
+        # The old server would strip the uid, and answer for another user.
+        if not self.lists_positions or uid != uid.strip():
+            return None
         try:
             listing = await self._request_optional(_Listing, "/cluster/conversations", uid=uid)
         except ApiRefused as refusal:
             if refusal.http_status != 404:
                 raise
-            self.lists_command_cursors = False
-            return []
-        return [
-            CommandCursor(ChannelId(row.channel_type, row.channel_id), row.readed_to_msg_seq)
-            for row in (listing.data if listing else None) or ()
-            if row.channel_id.endswith(CMD_SUFFIX)
-        ]
+            listing = None
+        if listing is None:
+            self.lists_positions = False
+            return None
+        return {ChannelId(row.channel_type, row.channel_id): row.readed_to_msg_seq for row in listing.data or ()}
 
-    async def _list(self, path: str) -> list[_Listed]:
-        rows_by_content: dict[bytes, _Listed] = {}
+    async def _list(self, path: str, **query: int) -> list[_Listed]:
+        rows_by_key: dict[object, _Listed] = {}
         offset, limit = 0, PAGE_ROWS
         while True:
             position = {"offset_created_at": offset} if offset else {}
-            page = await self._request_optional(_Listing, path, limit=limit, **position)
+            page = await self._request_optional(_Listing, path, limit=limit, **position, **query)
             if page is not None and page.is_partial:
                 raise WukongError(
                     "the import cannot continue, because the old server has too many users or channels and returned "
                     f"only a partial list for {path}"
                 )
             rows = [] if page is None else page.data or []
-            previous_count = len(rows_by_content)
-            rows_by_content |= {msgspec.json.encode(row): row for row in rows}
-            if len(rows) < limit:
-                return list(rows_by_content.values())
-            # Rows with the same creation time may continue on the next page, so request that time again.
-            created_at = int(rows[-1].created_at or 0)
+            previous_count = len(rows_by_key)
+            rows_by_key |= {_row_key(row): row for row in rows}
+            has_new_rows = len(rows_by_key) > previous_count
+            # A short page need not be the last one, because the old server removes doubled rows from a full page.
+            if len(rows) < limit and not has_new_rows:
+                return list(rows_by_key.values())
+            created_at = _start_of_next_page(rows)
             offset = created_at + 1 if created_at else offset
             # Without that time, or if a whole page has the same, only a longer page reaches the next rows.
-            if not created_at or len(rows_by_content) == previous_count:
+            if not created_at or not has_new_rows:
                 limit *= 2
 
     async def _request_optional(self, into: type[T], path: str, **query: Any) -> T | None:
@@ -429,6 +469,17 @@ class OldServer:
             return None
         self.has_cluster_routes = True
         return response
+
+
+def _start_of_next_page(rows: list[_Listed]) -> int:
+    """Return the creation time of the row with which the next page of a listing begins; 0 if rows have no such time.
+
+    Simultaneous requests index a channel under two times, and a page that begins between these silently lacks rows.
+    The pages therefore overlap, and the next one begins at the longest pause in the third quarter of this page.
+    """
+    times = [int(row.created_at or 0) for row in rows]
+    neighbors = pairwise(times[len(times) // 2 : len(times) * 3 // 4])
+    return max(neighbors, key=lambda pair: pair[0] - pair[1], default=times[-1:])[-1]
 
 
 def _flags_by_channel(rows: list[_Listed]) -> dict[ChannelId, dict[str, bool]]:
@@ -465,8 +516,19 @@ def stored_channel(row: ConversationRow, uid: str) -> ChannelId:
     return ids.stored_channel(row.channel_id, row.channel_type, uid)
 
 
+def _reader_of(channel: ChannelId) -> tuple[str, str]:
+    """Return a uid that may read a channel, and that user's name for it. Only person channels need a certain user."""
+    return ids.split_pair(channel.id) if channel.type == PERSON else (MANAGER_UID, channel.id)
+
+
 def _displayed_id(channel: ChannelId, uid: str) -> str:
     return ids.peer_of(channel.id, uid) if channel.type == PERSON else channel.id
+
+
+def _as_hidden(conversation: Conversation) -> Conversation:
+    """Return a conversation that its user's list hides. If it could be shown, the user has deleted all its messages."""
+    deleted_seq = 0 if conversation.unread is None else conversation.last_seq
+    return conversation._replace(deleted_seq=deleted_seq, unread=None)
 
 
 def _proven_seq(row: ConversationRow) -> int:

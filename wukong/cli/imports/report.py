@@ -37,6 +37,11 @@ def with_counts(result: Result, field: str, title: str, counts: Mapping[str, int
     return extend(result, {field: counts}, lines)
 
 
+def with_warnings(result: Result, warnings: Sequence[str]) -> Result:
+    """Add to a result what the import cannot check. That doesn't make it fail."""
+    return extend(result, {"warnings": list(warnings)}, [f"Warning: {text}" for text in warnings])
+
+
 def with_differences(result: Result, differences: list[Difference]) -> Result:
     """Add the differences that a dry run foresees to its result, which then fails."""
     lines = [*map(_describe, differences[:MOST_ROWS]), *_mention_hidden(len(differences) - MOST_ROWS)]
@@ -192,7 +197,8 @@ _ADVICE: Final = (
     (
         "unread messages differ",
         "Nothing, if users have read or deleted these conversations on the new server. Otherwise stop all changes on "
-        "the old server and run the same command again, with the same --resume.",
+        "the old server and run the same command again, with the same --resume. If a difference remains for a user who "
+        "has left or rejoined the channel, no message is lost, and you can switch.",
     ),
 )
 _ADVICE_ELSE: Final = (

@@ -10,7 +10,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from wukong.channel.schema.ids import ChannelId, implicit_members
+from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
+from wukong.channel.schema.ids import ChannelId, implicit_members, shown_id, sorted_channel
 from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import (
     MAX_CONVERSATIONS,
@@ -39,7 +40,7 @@ from wukong.cli.imports.transfer import (
     without_suffix,
 )
 from wukong.client.errors import AnswerTooLarge, ApiRefused
-from wukong.constants import CMD_SUFFIX, DATA, LIVE, PERSON, SETTING_STREAM, SYSTEM_UID, TEMP
+from wukong.constants import AGENT, CMD_SUFFIX, DATA, LIVE, PERSON, SETTING_STREAM, SYSTEM_UID, TEMP
 
 # Page size for a user's conversations if all of them exceed a response.
 PAGE_CONVERSATIONS: Final = 20
@@ -47,6 +48,11 @@ PAGE_CONVERSATIONS: Final = 20
 UNFINISHED_MESSAGES: Final = 20
 # In these types of channel, the old server never stores the recipients of command messages.
 WITHOUT_RECIPIENTS: Final = (DATA, TEMP, LIVE)
+
+SEND_BAN_WARNING: Final = (
+    "send_ban is not copied, because the old server does not return it. If your backend has set it for users or "
+    "channels, set it on the new server after the last run, or put it into the --channels file."
+)
 
 
 @dataclass
@@ -69,7 +75,8 @@ class Importer(Transfer):
         self._flags: dict[ChannelId, dict[str, bool]] = {}
         self._had_flags = self.state.marked("flags")
         self._listed_channels: set[ChannelId] = set()
-        self._command_logs: list[ChannelId] = []
+        self._listed_seqs: dict[ChannelId, int] = {}
+        self._refusals: list[Difference] = []
         self._had_lists = self.state.marked("lists")
         self._unfinished_logs = self.state.marked("unfinished")
         self._uids_without_cursors: set[str] = set()
@@ -98,7 +105,8 @@ class Importer(Transfer):
         unstored = await self._find_unstored_recipients()
         has_tokens = self.only_channels is None
         tokens, differences = await self._copy_tokens(are_listed=self._lists_tokens) if has_tokens else (0, [])
-        return self._with_doubts(await self._finish_pass(tokens, [*differences, *self._unknown_users()]), unstored)
+        differences += [*self._refusals, *self._unknown_users()]
+        return self._with_doubts(await self._finish_pass(tokens, differences), unstored)
 
     # -- beginning --
 
@@ -114,9 +122,9 @@ class Importer(Transfer):
         if self.only_channels is not None:
             return
         await self._copy_system_accounts(await self.old.system_uids())
-        logs = await self.old.all_logs()
-        self.state.add_channels(filter(_is_copied, [*listed, *logs]))
-        self._command_logs = [log for log in logs if log.id.endswith(CMD_SUFFIX)]
+        logs = self._listed_seqs = await self.old.all_logs()
+        self.state.add_channels(filter(_is_copied, [*listed, *(log for log, seq in logs.items() if seq)]))
+        await process_concurrently(filter(_is_copied, logs), self._add_if_used)
         # Type 1 with a plain uid is a user's own record.
         self.state.add_users(channel.id for channel in listed if is_stray_channel(channel))
         self.state.add_users(await self.old.all_users())
@@ -124,6 +132,14 @@ class Importer(Transfer):
         self._lists_tokens = devices is not None
         self.state.set_devices(devices or ())
         self.state.add_users({device.uid for device in devices or ()})
+
+    async def _add_if_used(self, channel: ChannelId) -> None:
+        """Queue a channel that the old server lists as empty, unless its history confirms that."""
+        try:
+            if not self.state.has_channel(channel) and await self.old.has_messages(channel):
+                self.state.add_channels([channel])
+        except ApiRefused as refusal:
+            self._refusals.append(Difference(f"not copied: {refusal}", channel, ""))
 
     def _keep_flags(self, channel: ChannelId, flags: dict[str, bool]) -> None:
         """Keep a channel's flags for its copy if one is set, or if an earlier pass has set one."""
@@ -175,16 +191,18 @@ class Importer(Transfer):
         self._require_known_recipients(channel, members, recipients)
         cursors = self.state.command_cursors(log)
         # Users who have left since an earlier pass are still members here, and would get the new commands.
-        await self._remove_members(channel, sorted(self.state.former_members_of(channel).difference(cursors)))
+        departed = sorted(self.state.former_members_of(channel).difference(cursors))
+        await self._remove_members(channel, departed)
         # Former members with a read position have commands to fetch, so they must be members while these are copied.
         can_add_members = channel.type not in WITHOUT_MEMBERS and members is not None and is_first_copy
         former_members = sorted(cursors.keys() - {*recipients, SYSTEM_UID}) if can_add_members else []
         self.state.add_former_members(channel, former_members)
         await self._add_members(channel, former_members)
         await self._copy_messages(log)
-        # Users without a read position on the old server have nothing to fetch.
-        positions = {**dict.fromkeys(recipients, await self.old.last_settled_command(log)), **cursors}
-        await self._put_command_positions(log, positions)
+        # Users without a read position on the old server have nothing to fetch, but members may still get a position.
+        positions = dict.fromkeys(departed, self.state.position(log)[0])
+        positions |= dict.fromkeys(recipients, await self.old.last_settled_command(log))
+        await self._put_command_positions(log, positions | cursors)
         self.state.unmark("unfinished", [log])
         self.state.finish_channel(log, [])
 
@@ -217,20 +235,20 @@ class Importer(Transfer):
                     return
             doubts.append(Doubt("unstored_recipients", channel))
 
-        logs = [log for log in self._command_logs if log.type not in WITHOUT_RECIPIENTS]
+        logs = [log for log in self._listed_seqs if log.id.endswith(CMD_SUFFIX) and log.type not in WITHOUT_RECIPIENTS]
         await process_concurrently([log for log in logs if not self.state.has_channel(log)], check)
         return doubts
 
     async def _copy_record(self, channel: ChannelId) -> list[str] | None:
         """Copy a channel's members, denylist, allowlist and flags such as `ban`. Return the members, if known."""
+        flags = await self._flags_of(channel)
         if channel.type == PERSON and not is_stray_channel(channel):
-            # The lists and flags of a person channel belong to its two users.
+            # The lists of a person channel belong to its two users. The old server ignores flags of the reversed id.
+            if flags and channel == sorted_channel(channel.id, PERSON):
+                await self._put("/import/channel", **channel_fields(channel), flags=flags)
             return []
         members = await self._members(channel)
         denied, allowed = await self._lists(channel)
-        if channel not in self._listed_channels:
-            self._keep_flags(channel, await self.old.channel_flags(channel))
-        flags = self._flags_of(channel)
         await self._put("/import/channel", **channel_fields(channel), flags=flags, denied=denied, allowed=allowed)
         await self._add_members(channel, members or [])
         return members
@@ -246,7 +264,9 @@ class Importer(Transfer):
         self.state.set_mark("unknown_lists", channel, is_on=None in (denied, allowed))
         return denied, allowed
 
-    def _flags_of(self, channel: ChannelId) -> dict[str, bool] | None:
+    async def _flags_of(self, channel: ChannelId) -> dict[str, bool] | None:
+        if channel not in self._listed_channels:
+            self._keep_flags(channel, await self.old.channel_flags(channel))
         overrides, names = self.state.overrides(channel), ("large", "ban", "disband", "send_ban", "allow_stranger")
         overridden = {name: value for name in names if (value := getattr(overrides, name, None)) is not None}
         if not overridden and channel not in self._flags:
@@ -257,39 +277,47 @@ class Importer(Transfer):
 
     async def _copy_user(self, uid: str) -> None:
         # The positions come first, because command messages wait while those of a user are unknown.
-        cursors = await self._read_command_cursors(uid)
+        positions = await self._read_positions(uid)
         listed = await self.old.conversations(uid)
         conversations = [each for each in listed if _is_copied(each.channel) and self._is_selected(each.channel)]
+        # The old server's conversation.userMaxCount cuts the list, but not the positions.
+        older_channels = set(filter(_is_copied, positions or ())).difference(each.channel for each in listed)
+        older = await self.old.conversations_in(uid, older_channels)
+        conversations += older
         # The user's own record: who may send to them, and whether they may log in.
         record = ChannelId(PERSON, uid)
+        self.state.set_mark("unknown_deletions", record, is_on=any(each.unread is not None for each in older))
         denied = allowed = flags = None
         if self._is_selected(record):
             denied, allowed = await self._lists(record)
-            flags = self._flags_of(record)
+            flags = await self._flags_of(record)
         if denied or allowed:
             self.state.mark("lists", [record])
         if denied or allowed or flags or record in self._had_lists:
             await self._put("/import/channel", **channel_fields(record), flags=flags, denied=denied, allowed=allowed)
-        if conversations or cursors or denied or allowed or flags:
+        if conversations or positions or denied or allowed or flags:
             self.state.mark_user_found(uid)
         self.state.add_channels(each.channel for each in conversations)
         limit_reached = f"only the newest {MAX_CONVERSATIONS:,} conversations: the old server does not list more"
         # The limit includes the conversations that are not copied.
         count = len(listed if self.only_channels is None else conversations)
-        self.state.finish_user(uid, conversations, limit_reached if count >= MAX_CONVERSATIONS else "")
+        is_cut = positions is None and count >= MAX_CONVERSATIONS
+        self.state.finish_user(uid, conversations, limit_reached if is_cut else "")
 
-    async def _read_command_cursors(self, uid: str) -> list[CommandCursor]:
-        """Save and return a user's read positions in command messages, and queue those logs with their channels."""
+    async def _read_positions(self, uid: str) -> dict[ChannelId, int] | None:
+        """Return a user's read positions, if known. Save those in command logs, and queue these and their channels."""
         self._uids_without_cursors.add(uid)
-        cursors = [cursor for cursor in await self.old.command_cursors(uid) if self._is_selected(cursor.channel)]
-        lists_commands = self.old.has_cluster_routes and self.old.lists_command_cursors
-        self.state.set_mark("unknown_commands", ChannelId(PERSON, uid), is_on=not lists_commands)
-        if lists_commands:
+        stored = await self.old.read_positions(uid)
+        self.state.set_mark("unknown_commands", ChannelId(PERSON, uid), is_on=stored is None)
+        if self.old.lists_positions:
             self._uids_without_cursors.remove(uid)
-        self.state.add_command_cursors(uid, cursors)
-        logs = [cursor.channel for cursor in cursors]
+        if stored is None:
+            return None
+        positions = {channel: seq for channel, seq in stored.items() if self._is_selected(channel)}
+        logs = [log for log in positions if log.id.endswith(CMD_SUFFIX)]
+        self.state.add_command_cursors(uid, [CommandCursor(log, positions[log]) for log in logs])
         self.state.add_channels([*logs, *filter(_is_copied, map(without_suffix, logs))])
-        return cursors
+        return positions
 
     async def _copy_conversations(self) -> None:
         self.progress.start_stage("conversations", self.state.count("chats"))
@@ -307,10 +335,15 @@ class Importer(Transfer):
     # -- comparing --
 
     def _compare_channel(self, old: CopiedChannel, new: LogSummary) -> ChannelReport:
-        """Compare with users' conversations too, because the old server can answer with too short a history."""
-        report, seq = super()._compare_channel(old, new), self.state.proven_seq(old.channel)
-        if report.is_equal and seq > old.seq:
-            return report._replace(fault=f"a conversation has message {seq}, but the history ended with {old.seq}")
+        """Compare with conversations and the listing too, because the old server can return too short a history."""
+        report = super()._compare_channel(old, new)
+        proofs = {
+            "a conversation": self.state.proven_seq(old.channel),
+            "the list of channels": self._listed_seqs.get(old.channel, 0),
+        }
+        for source, seq in proofs.items():
+            if report.is_equal and seq > old.seq:
+                return report._replace(fault=f"{source} has message {seq}, but the history ended with {old.seq}")
         return report
 
     def _with_doubts(self, report: Report, other_doubts: list[Doubt]) -> Report:
@@ -323,6 +356,7 @@ class Importer(Transfer):
             "users whose command messages the old server does not list": commands_count,
         }
         doubts = [Doubt("lists", each) for each in lists]
+        doubts += [Doubt("deletions", each) for each in self.state.marked("unknown_deletions")]
         doubts += [Doubt("commands", None, commands_count)] if commands_count else []
         return report._replace(skipped=skipped, doubts=doubts + other_doubts)
 
@@ -343,8 +377,15 @@ class Importer(Transfer):
     async def _compare_unread(self, uid: str, expected: dict[ChannelId, int]) -> list[Difference]:
         all_unread = {stored_channel(row, uid): row.unread for row in await self._fetch_conversations(uid)}
         unread_by_channel = {channel: unread for channel, unread in all_unread.items() if self._is_selected(channel)}
+        if self.state.is_marked("unknown_deletions", ChannelId(PERSON, uid)):
+            # The new server's list has a limit too, and may omit other conversations.
+            older = await OldServer(self.new).conversations_in(uid, expected.keys() - unread_by_channel.keys())
+            unread_by_channel |= {each.channel: each.unread for each in older if each.unread is not None}
         differences = []
         for channel in sorted(expected.keys() | unread_by_channel.keys()):
+            # The new server lists no live rooms, and gives all conversations of an agent the agent's own id.
+            if channel.type in TYPES_WITHOUT_CONVERSATIONS or (channel.type == AGENT and shown_id(channel, uid) == uid):
+                continue
             old, new = expected.get(channel), unread_by_channel.get(channel)
             if not self.state.has_channel(channel):
                 differences.append(Difference("this conversation started on the new server", channel, uid))
