@@ -23,6 +23,7 @@ from wukong.cli.backup.conflicts import Conflict, ConflictFinder
 from wukong.cli.backup.file_download import FileOptions
 from wukong.cli.backup.job_directory import COPY_DAY_FILE, FULL_DAY_FILE, JobDirectory
 from wukong.cli.backup.owner import switch_to_owner
+from wukong.cli.backup.saved_settings import CONFIG_VARIABLE, save_settings
 from wukong.cli.backup.shared import read_files_variable
 from wukong.cli.backup.take import take_backup
 from wukong.cli.common.api_clients import FailoverClient
@@ -43,7 +44,6 @@ FILES_TIME_LIMIT_S: Final = 30 * 60.0
 BUSY_WAIT_S: Final = 20 * 60.0
 """How long a run waits in all while the node serves another backup."""
 BUSY_RETRY_DELAY_S: Final = 2.0
-_NO_COPIES: Final = "none"
 _COMPARISON: Final = "the comparison with the repository"
 _OWN_PREFIXES: Final = ("WUKONG_", "KEEP_", "BACKUP_")
 
@@ -144,7 +144,7 @@ class Job:
         self.lines += [*plan.unreadable, f"deleted {format_count(len(plan.obsolete), 'old backup')}"]
 
     async def _copy(self, lineage: Lineage, keep_snapshots: str) -> None:
-        if os.environ.get("RESTIC_REPOSITORY") == _NO_COPIES:
+        if os.environ.get("RESTIC_REPOSITORY") == restic.NO_COPIES:
             await self._record_copy(0)
             self._state.forget_copies()
             return
@@ -153,7 +153,7 @@ class Job:
                 raise WukongError(
                     "earlier runs copied the backups with restic, but this run has no RESTIC_REPOSITORY. Set it in "
                     "the backup job's environment, usually in /etc/wukong/backup.env. To stop making copies, set "
-                    f"RESTIC_REPOSITORY={_NO_COPIES}"
+                    f"RESTIC_REPOSITORY={restic.NO_COPIES}"
                 )
             return
         # restic reads the variables of many stores. A wrong value could select another repository.
@@ -177,6 +177,11 @@ class Job:
             conflict = await self._compare_with_new_backup(repository, conflict)
         # Later runs compare only the new snapshot, so they wouldn't notice what a restore has left out.
         is_unchecked_restore = _COMPARISON in self.failed and not all(map(repository.is_of_this_cluster, latest))
+        # Before the data, so that `restic restore latest` returns the backups.
+        if config_file := os.environ.get(CONFIG_VARIABLE):
+            with self._step("the copy of the settings"), interruptible():
+                save_settings(repository, Path(config_file))
+                self.lines.append("saved the settings with restic")
         with interruptible():
             is_complete = repository.copy(is_diverged=conflict is not None or is_unchecked_restore)
             self.lines.append("copied the directory with restic")

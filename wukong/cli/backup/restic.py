@@ -20,9 +20,13 @@ from wukong.cli.common.output import format_count, warn
 from wukong.errors import WukongError
 from wukong.limits import MIB
 
+NO_COPIES: Final = "none"
+"""The value of RESTIC_REPOSITORY that disables copies."""
 _TAG: Final = "wukong"
 DIVERGED_TAG: Final = "wukong-diverged"
 _MISDATED_TAG: Final = "wukong-misdated"
+# Not _TAG, because the job compares the last snapshot that has it with the backup directory.
+_SETTINGS_TAG: Final = "wukong-settings"
 _INSTALLATION_TAG: Final = "installation="
 _CLUSTER_TAG: Final = "cluster="
 # restic reads all files again unless the previous snapshot has the same host, and each pod has a new name.
@@ -50,6 +54,10 @@ class Snapshot(NamedTuple):
         tags = (each for each in self.tags if each.startswith(_INSTALLATION_TAG))
         return next(tags, "").removeprefix(_INSTALLATION_TAG)
 
+    @property
+    def is_misdated(self) -> bool:
+        return _MISDATED_TAG in self.tags
+
 
 def is_configured() -> bool:
     """Whether the operator has set restic up. A password without a repository counts, and then fails."""
@@ -63,7 +71,7 @@ def list_local_paths() -> list[str]:
     return [os.environ.get(f"RESTIC_{name}", "").removeprefix("local:") for name in names]
 
 
-class _Failure(WukongError):
+class Failure(WukongError):
     def __init__(self, command: str, status: int) -> None:
         super().__init__(f"`restic {command}` has exited with status {status}; its message is above")
         self.status = status
@@ -92,11 +100,15 @@ class Repository:
         options = "--ignore-ctime", *(f"--exclude={each}" for each in _EXCLUDED)
         try:
             self._run("backup", ".", "--host", _HOST, "--tag", tags, *options)
-        except _Failure as failure:
+        except Failure as failure:
             if failure.status != _INCOMPLETE_STATUS:
                 raise
             return False
         return True
+
+    def copy_settings(self, folder: Path) -> None:
+        """Save a folder as a snapshot of the settings. With the installation's tag, it expires like the others."""
+        self._run("backup", ".", "--host", _HOST, "--tag", f"{_SETTINGS_TAG},{self._installation_tag}", cwd=folder)
 
     def mark_diverged(self, snapshots: list[Snapshot]) -> None:
         self._run_with_ids(["tag", "--add", DIVERGED_TAG], snapshots)
@@ -128,6 +140,9 @@ class Repository:
         """Restore the files with these names from each folder at the top of a snapshot."""
         self._read("restore", snapshot.id, "--target", str(target), *(f"--include=/*/{each}" for each in file_names))
 
+    def fetch_all(self, snapshot: Snapshot, target: Path, skipped_folders: Iterable[str] = ()) -> None:
+        self._read("restore", snapshot.id, "--target", str(target), *(f"--exclude=/{each}" for each in skipped_folders))
+
     def sort_out(self, snapshots: list[Snapshot], installations: set[str], backup_names: set[str]) -> list[Snapshot]:
         """After a copy, correct the tags of earlier snapshots. Returns all snapshots of the job, oldest first.
 
@@ -136,6 +151,10 @@ class Repository:
         self._run_with_ids(["tag", "--remove", _TAG, "--add", _MISDATED_TAG], self._select_misdated(snapshots))
         adopted = [each for each in snapshots if each.installation in installations - {self._installation}]
         adopted += self._find_untagged([each for each in snapshots if not each.installation], backup_names)
+        if former := {each.installation for each in adopted}:
+            # Otherwise their secrets would never expire.
+            settings = [each for each in self.list_settings() if each.installation in former]
+            self._run_with_ids(["tag", "--set", f"{_SETTINGS_TAG},{self._installation_tag}"], settings)
         self._run_with_ids(["tag", "--set", f"{_TAG},{self._installation_tag}"], adopted)
         return self.list_snapshots() if adopted else snapshots
 
@@ -192,9 +211,14 @@ class Repository:
 
     def list_snapshots(self) -> list[Snapshot]:
         """The snapshots of the job, of all installations, oldest first."""
-        rows: list[dict[str, Any]] = json.loads(
-            self._read("snapshots", "--json", "--tag", _TAG, "--tag", _MISDATED_TAG)
-        )
+        return self._list("--tag", _TAG, "--tag", _MISDATED_TAG)
+
+    def list_settings(self) -> list[Snapshot]:
+        """The snapshots of the settings, of all installations, oldest first."""
+        return self._list("--tag", _SETTINGS_TAG)
+
+    def _list(self, *selection: str) -> list[Snapshot]:
+        rows: list[dict[str, Any]] = json.loads(self._read("snapshots", "--json", *selection))
         snapshots = (Snapshot(row["id"], datetime.fromisoformat(row["time"]), row["tags"]) for row in rows)
         return sorted(snapshots, key=lambda each: each.time)
 
@@ -206,12 +230,12 @@ class Repository:
         """Like `_run`, without a lock, which would make another machine's job fail to delete old snapshots."""
         return self._run(*arguments, "--no-lock")
 
-    def _run(self, *arguments: str) -> str:
+    def _run(self, *arguments: str, cwd: Path | None = None) -> str:
         """Run restic, and return its output. Its errors go to the job's stderr."""
         try:
             process = subprocess.Popen(
                 ["restic", *arguments],
-                cwd=self._directory,
+                cwd=cwd or self._directory,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
                 encoding="utf-8",
@@ -228,7 +252,7 @@ class Repository:
             finally:
                 process.kill()
         if status := process.returncode:
-            raise _Failure(arguments[0], status)
+            raise Failure(arguments[0], status)
         return output
 
 
