@@ -16,6 +16,7 @@ from tests.cli.conftest import RunWukong
 from tests.support.certificates import write_certificate
 from tests.support.debian import program
 from tests.support.nginx import stream_module
+from wukong.cli.setup.plan import Plan
 
 UNIT = "etc/systemd/system/wukong.service"
 JOB = "etc/systemd/system/wukong-backup.service"
@@ -102,7 +103,8 @@ def test_for_the_settings_of_the_samples_it_writes_the_samples(machine: Machine)
     differing = directives(files[MAIN] + files[SITE] + files[STREAM]) ^ directives((DEPLOY / "nginx.conf").read_text())
     assert differing == {f"include /{STREAM};"}
     assert directives(files["etc/sysctl.d/30-wukong.conf"]) == {"net.ipv4.tcp_notsent_lowat = 131072"}
-    assert files[JOB_SETTINGS] == f"WUKONG_API=http://127.0.0.1:5001\nWUKONG_TOKEN={TOKEN}\n"
+    settings = f"WUKONG_API=http://127.0.0.1:5001\nWUKONG_TOKEN={TOKEN}\nBACKUP_CONFIG={machine.config}\n"
+    assert files[JOB_SETTINGS] == settings
     assert [(machine.root / name).stat().st_mode & 0o777 for name in (JOB_SETTINGS, "backups")] == [0o600, 0o700]
     assert machine.set_up()["changed"] == []
 
@@ -323,3 +325,47 @@ def test_a_slip_in_the_configuration_is_only_a_warning(machine):
     result = machine.run("--yes", "--only", "service")
     assert result.exit_code == 0 and UNIT in machine.files()
     assert re.search(r"warning: \S+wk.yaml:\d+: tokenAuthOn: the value is not understood", result.stderr)
+
+
+def test_an_existing_site_saves_its_settings_only_after_it_has_opted_in(machine: Machine) -> None:
+    for old, new in (
+        ("", ""),
+        ("BACKUP_CONFIG=\n",) * 2,
+        ("BACKUP_CONFIG=/old\n", f"BACKUP_CONFIG={machine.config}\n"),
+    ):
+        machine.write(JOB_SETTINGS, f"RESTIC_PASSWORD=secret\n{old}")
+        machine.set_up("--only", "backup")
+        assert machine.files()[JOB_SETTINGS].endswith(f"RESTIC_PASSWORD=secret\n{new}")
+
+
+@pytest.mark.parametrize("directory", ["/etc/systemd/system/cron.service.d", "/srv/wukong/link"])
+def test_even_with_yes_the_configuration_cannot_claim_a_system_directory(machine: Machine, directory: str) -> None:
+    (machine.root / "srv/wukong").mkdir(parents=True)
+    (machine.root / "srv/wukong/link").symlink_to(machine.root / "etc/systemd/system/cron.service.d")
+    machine.configure({"logger.dir": directory})
+    result = machine.run("--yes")
+    assert result.exit_code == 1 and "cron.service.d  # logger.dir" in result.stderr
+    assert not (machine.root / "etc").exists()
+
+
+def test_only_a_directory_in_an_unusual_place_needs_a_confirmation(machine: Machine) -> None:
+    machine.configure({"logger.dir": "/srv/app/lib", "dataDir": "/mnt/disk/data"})
+    result = machine.run("--only", "service")
+    assert result.exit_code == 1 and "# logger.dir" in result.stderr and "dataDir" not in result.stderr
+    machine.set_up("--only", "service")
+    assert (machine.root / "srv/app/lib").is_dir()
+
+
+def test_a_restore_refuses_options_that_it_would_ignore(machine: Machine) -> None:
+    result = machine.run("--restore", "backup.env", "--dry-run")
+    assert result.exit_code == 2 and not machine.root.exists() and "cannot be combined" in result.stderr
+
+
+def test_a_link_that_appears_while_setup_asks_is_not_followed(tmp_path: Path) -> None:
+    plan = Plan(tmp_path)
+    plan.add_directory(Path("/mnt/logs"), "logger.dir")
+    (tmp_path / "etc").mkdir()
+    (tmp_path / "mnt").symlink_to(tmp_path / "etc")
+    with pytest.raises(OSError):
+        plan.apply()
+    assert not (tmp_path / "etc/logs").exists()

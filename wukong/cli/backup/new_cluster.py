@@ -104,7 +104,7 @@ def restore_nodes(
     )
     steps = [*_REPLACEMENT_STEPS, *store.list_replacement_steps()]
     lines += ["If the new cluster replaces the old one:", *(f"  - {each}" for each in steps)]
-    return Result(value, "\n".join(lines), EXIT_REFUSED if store.has_lost_files else 0)
+    return Result(value, "\n".join(lines), EXIT_REFUSED if store.lost_files else 0)
 
 
 def _check_cluster_id(lineage: Lineage, cluster: int, point: RestorePoint) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from wukong.backup.files.restoring import FileRestore
-from wukong.backup.files.saved import FileProgress, files_of_slot
+from wukong.backup.files.saved import FileProgress, SavedFile, files_of_slot
 from wukong.backup.lineage import Lineage
 from wukong.backup.restore_point import RestorePoint
 from wukong.channel.schema.formats import FILES_FORMAT, PRIVATE_FILES_FORMAT
@@ -93,8 +93,8 @@ class NewStore:
             asyncio.run(self._restore.fill(installation, {each.id: each for each in files}, self._backups, progress))
 
     @property
-    def has_lost_files(self) -> bool:
-        return bool(self._restore and self._restore.missing)
+    def lost_files(self) -> list[SavedFile]:
+        return self._restore.missing if self._restore else []
 
     def to_json(self) -> dict[str, Any]:
         restore = self._restore

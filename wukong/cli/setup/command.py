@@ -44,6 +44,17 @@ def setup(
         bool,
         typer.Option("--update", help="Update only the installed systemd units, as in an upgrade. Leaves nginx alone."),
     ] = False,
+    backup_env: Annotated[
+        Path | None,
+        typer.Option(
+            "--restore",
+            help="Recover a single server on a new machine, with this copy of the backup job's settings. Uses the "
+            "newest backups and saved settings, or instead of the saved wk.yaml the file in --config. Starts nothing, "
+            "and only reads the restic repository. If uploaded files are missing, it finishes with exit status 1.",
+            metavar="BACKUP_ENV",
+            parser=path,
+        ),
+    ] = None,
     backups: Annotated[
         Path | None,
         typer.Option(help="The backup directory. Default: that of the installed job, or /backups.", parser=path),
@@ -60,7 +71,13 @@ def setup(
     ] = Path("/"),
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Show the changes without making them.")] = False,
     yes: Annotated[
-        bool, typer.Option("--yes", "-y", help="Change existing files without asking. Never takes over another site.")
+        bool,
+        typer.Option(
+            "--yes",
+            "-y",
+            help="Change existing files without asking. Never takes over another site, or gives the server's "
+            "user a system directory.",
+        ),
     ] = False,
     as_json: bool = False,
 ) -> Result:
@@ -78,6 +95,8 @@ def setup(
     Example: wukong setup
 
     On an additional node of a cluster: wukong setup --only service
+
+    After losing the machine: wukong setup --restore backup.env
     """
     from wukong.cli.setup.plan import Plan
     from wukong.cli.setup.services import HOME, find_config_file
@@ -89,8 +108,16 @@ def setup(
     plan, parts = Plan(root), set(only or Part)
     if plan.is_for_this_machine and not dry_run and os.geteuid() != 0:
         raise ValueError(
-            "only root can install the services; run this as root, or write the files elsewhere with --root"
+            "only root can install the services; run this as root, or write the files elsewhere with --root. In a "
+            "shell that you have prepared for a restore, `wukong` switches to another user, so run "
+            "`command wukong setup`"
         )
+    if backup_env:
+        from wukong.cli.setup.restore import restore_site
+
+        if only or is_update or backend or dry_run:
+            raise typer.BadParameter("--restore cannot be combined with --only, --update, --backend or --dry-run")
+        return restore_site(root, backup_env, config_file, backups, yes=yes, as_json=as_json)
     config_file = config_file.absolute() if config_file else find_config_file(plan)
     if is_update:
         parts &= _installed_units(plan)
@@ -113,7 +140,7 @@ def setup(
     if config is not None and Part.SERVICE in parts:
         _add_service(plan, config, config_file, is_update=is_update)
     if Part.BACKUP in parts and (only or is_update or not (config and config.cluster.is_front)):
-        _add_backup_job(plan, None if is_update else config, backups)
+        _add_backup_job(plan, None if is_update else config, config_file, backups)
         if config is not None and config.wukong.backup_overdue_after_ms == WukongConfig().backup_overdue_after_ms:
             plan.notes.append(
                 "to be warned within hours if backups stop, set `backupOverdueAfter: 3h` in the section `wukong` of "
@@ -129,7 +156,9 @@ def setup(
             typer.echo(f"{printable_lines(difference.expandtabs(4))}\n")
     if dry_run:
         plan.notes += plan.takeovers
+        plan.notes += [f"{each.setting}: {each.path} is in an unusual place" for each in plan.unusual_directories]
     else:
+        plan.confirm_unusual_directories(can_ask=is_interactive() and not yes and not as_json, yes=yes)
         if plan.takeovers:
             _confirm_takeovers(plan.takeovers, can_ask=is_interactive() and not yes and not as_json)
         if differences and not yes:
@@ -154,11 +183,11 @@ def _add_service(plan: "Plan", config: "Config", config_file: Path, *, is_update
 
     plan.add_file(services.SERVER_UNIT, services.render_server_unit(config, config_file))
     if not is_update:
-        for directory in services.server_directories(config).values():
-            plan.add_directory(directory)
+        for key, directory in services.server_directories(config).items():
+            plan.add_directory(directory, key)
 
 
-def _add_backup_job(plan: "Plan", config: "Config | None", backups: Path | None) -> None:
+def _add_backup_job(plan: "Plan", config: "Config | None", config_file: Path, backups: Path | None) -> None:
     """Add the job's units, and with a configuration also its settings and its directory."""
     from wukong.cli.setup import services
     from wukong.cli.setup.template import render
@@ -173,7 +202,7 @@ def _add_backup_job(plan: "Plan", config: "Config | None", backups: Path | None)
                 f"{services.BACKUP_SETTINGS} is converted from Windows line endings, which add a carriage return to "
                 "every value. If you created the restic repository with these values, its password contains one too"
             )
-        settings = services.update_backup_settings(config, old)
+        settings = services.update_backup_settings(config, config_file, old)
         plan.add_file(services.BACKUP_SETTINGS, settings, is_private=True)
         plan.add_directory(backups)
 

@@ -3,21 +3,28 @@
 import difflib
 import os
 import pwd
+import re
 import secrets
+import shlex
 import signal
 import stat
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from wukong.cli.common.output import os_errors_at
+from wukong.cli.common.output import confirm, os_errors_at, warn
 from wukong.errors import WukongError
 from wukong.util.process import sync_file
 
 USER: Final = "wukong"
 _STOP_SIGNALS: Final = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT}
+# Elsewhere, a directory may steer other programs, as a drop-in directory of systemd does.
+_USUAL_PLACE: Final = re.compile(r"/(var/lib|var/log|srv|home)/wukong[^/]*(/.*)?|/(?!(home|opt|srv|tmp|var)(/|$)).+")
+_SYSTEM_PLACE: Final = re.compile(
+    r"/(bin|boot|dev|etc|lib\w*|nix|proc|root|run|sbin|snap|sys|usr|var/spool)(/.*)?|/opt/wukong[^/]*/.*|/home/.*/\..*"
+)
 
 
 class Change(NamedTuple):
@@ -30,18 +37,30 @@ class Change(NamedTuple):
     difference: str
     """Describes what is replaced. Empty if the path does not exist yet."""
     is_for_nginx: bool = False
+    real_path: Path | None = None
+    """For a directory, where the path's symbolic links led when it was planned."""
+
+
+class UnusualDirectory(NamedTuple):
+    """One that the operator has to confirm, because the server's user can edit the configuration that specifies it."""
+
+    path: Path
+    setting: str
+    is_in_system: bool
 
 
 class Plan:
-    """Changes below a root directory. Only those below `/` set owners."""
+    """Changes below a root directory. Those below another root than `/` set owners only if a user is given."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, user: pwd.struct_passwd | None = None) -> None:
         self.root = root
+        self._user = user
         self.changes: list[Change] = []
         self.unchanged: list[Path] = []
         self.notes: list[str] = []
         self.takeovers: list[str] = []
         """What our site would take from other sites. Only a person at a terminal can agree to that."""
+        self.unusual_directories: list[UnusualDirectory] = []
         self.ports_to_reopen: list[int] = []
         """Ports on which nginx needs a new socket, which takes a restart instead of a reload."""
         self.check: Callable[[], None] = lambda: None
@@ -60,6 +79,8 @@ class Plan:
 
     def add_file(self, path: Path, text: str, *, is_private: bool = False, is_for_nginx: bool = False) -> None:
         old, target = self.read(path), self.locate(path)
+        if is_private:
+            _refuse_foreign_link(target)
         if old == text:
             self.unchanged.append(target)
             return
@@ -71,22 +92,49 @@ class Plan:
         difference = "" if old is None else _describe_difference(target, old, text, hides_values=is_private)
         self.changes.append(Change(target, text, is_private, difference, is_for_nginx))
 
-    def add_directory(self, path: Path) -> None:
-        """Give the server's user a directory that is missing or empty, such as a new disk's."""
-        target = self.locate(path)
-        if not target.exists():
-            self.changes.append(Change(target, None, True, ""))
-        elif not target.is_dir():
-            raise WukongError(f"{target} is not a directory; move it, or specify another path")
-        elif self.is_for_this_machine and target.stat().st_uid != _find_user().pw_uid:
-            if set(os.listdir(target)) <= {"lost+found"}:
-                self.changes.append(Change(target, None, True, f"{target}: the owner becomes {USER}, and the mode 700"))
-            else:
+    def add_directory(self, path: Path, setting: str = "") -> None:
+        """Give the server's user a directory that is missing or empty, such as a new disk's.
+
+        setting: the one that specifies the directory, unless root has chosen it."""
+        target, difference = self.locate(path), ""
+        if (real := Path(os.path.realpath(target))).exists():
+            if not real.is_dir():
+                raise WukongError(f"{target} is not a directory; move it, or specify another path")
+            if (owner := self._find_owner()) is None or real.stat().st_uid == owner.pw_uid:
+                return
+            if not set(os.listdir(real)) <= {"lost+found"}:
                 self.notes.append(f"{target} belongs to another user; make sure that {USER} can write there")
+                return
+            difference = f"{target}: the owner becomes {USER}, and the mode 700"
+        if not setting:
+            _refuse_foreign_link(target)
+        self.changes.append(Change(target, None, True, difference, real_path=real))
+        root = self.root.resolve()
+        place = str("/" / real.relative_to(root) if real.is_relative_to(root) else real)
+        if setting and ((is_system := bool(_SYSTEM_PLACE.fullmatch(place))) or not _USUAL_PLACE.fullmatch(place)):
+            self.unusual_directories.append(UnusualDirectory(real, setting, is_system))
+
+    def confirm_unusual_directories(self, *, can_ask: bool, yes: bool = False) -> None:
+        """yes: confirms them, except among the system's own files, where the user could become root."""
+        if not (unusual := [each for each in self.unusual_directories if each.is_in_system or not yes]):
+            return
+        text = f"the user {USER} would get a directory in an unusual place, and might control other programs through it"
+        if not can_ask:
+            error = WukongError(
+                f"{text}. If you have chosen it, confirm that in a terminal without --yes and --json, or first run:"
+            )
+            for path, setting, _ in unusual:
+                error.add_note(f"  install -d -o {USER} -g {USER} -m 700 {shlex.quote(str(path))}  # {setting}")
+            raise error
+        for line in (f"{text}:", *(f"  {each.setting}: {each.path}" for each in unusual)):
+            warn(line)
+        confirm("Have you chosen this place yourself?")
+
+    def _find_owner(self) -> pwd.struct_passwd | None:
+        return self._user or (find_user() if self.is_for_this_machine else None)
 
     def apply(self) -> None:
-        is_owner_needed = self.is_for_this_machine and any(change.is_private for change in self.changes)
-        user = _find_user() if is_owner_needed else None
+        user = self._find_owner() if any(change.is_private for change in self.changes) else None
         # The server's user has to pass through new parent directories, whatever root's umask is.
         umask = os.umask(0o022)
         try:
@@ -129,7 +177,16 @@ def _apply_reversibly(change: Change, undo: ExitStack) -> None:
     undo.callback(path.unlink if old is None else partial(_apply, change._replace(text=old), None))
 
 
-def _find_user() -> pwd.struct_passwd:
+def _refuse_foreign_link(path: Path) -> None:
+    """The server's user must not choose what it is given."""
+    for each in (path, *path.parents):
+        if each.is_symlink() and each.lstat().st_uid not in (0, os.geteuid()):
+            raise WukongError(
+                f"{each} is a symbolic link that belongs to another user; remove it, or create it as root"
+            )
+
+
+def find_user() -> pwd.struct_passwd:
     try:
         return pwd.getpwnam(USER)
     except KeyError:
@@ -145,13 +202,12 @@ def _describe_difference(path: Path, old: str, new: str, *, hides_values: bool) 
 
 
 def _apply(change: Change, owner: pwd.struct_passwd | None) -> None:
+    if change.text is None:
+        _make_directory(change.real_path or change.path, owner)
+        return
     # A link stays, and its target gets the change.
     path = change.path.resolve()
     path.parent.mkdir(parents=True, exist_ok=True)
-    if change.text is None:
-        path.mkdir(exist_ok=True)
-        _set_access(path, 0o700, owner)
-        return
     old = path.stat() if path.exists() else None
     usual_mode = stat.S_IMODE(old.st_mode) if old else 0o644
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
@@ -168,7 +224,20 @@ def _apply(change: Change, owner: pwd.struct_passwd | None) -> None:
         temporary.unlink(missing_ok=True)
 
 
-def _set_access(file: Path | int, mode: int, owner: pwd.struct_passwd | None) -> None:
+def _make_directory(path: Path, owner: pwd.struct_passwd | None) -> None:
+    """Follows no symbolic link, because the owner of a parent directory may have added one since the plan was made."""
+    with ExitStack() as descriptors:
+        folder = None
+        for name in path.parts:
+            with suppress(FileExistsError, IsADirectoryError):
+                os.mkdir(name, dir_fd=folder)
+            folder = os.open(name, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW, dir_fd=folder)
+            descriptors.callback(os.close, folder)
+        assert folder is not None
+        _set_access(folder, 0o700, owner)
+
+
+def _set_access(file: int, mode: int, owner: pwd.struct_passwd | None) -> None:
     os.chmod(file, mode)
     if owner is not None:
         os.chown(file, owner.pw_uid, owner.pw_gid)

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
+from wukong.cli.backup.saved_settings import CONFIG_VARIABLE
 from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.template import render
 from wukong.config import Config
@@ -80,10 +81,21 @@ def _find_argument(plan: Plan, unit: Path, before: str, option: str) -> Path | N
     return Path(found[1].strip('"').replace("\\", "").replace("$$", "$").replace("%%", "%"))
 
 
-def update_backup_settings(config: Config, old: str) -> str:
+def with_unix_line_ends(text: str) -> str:
+    """A shell would read the line endings and the byte order mark of a Windows editor as part of the settings."""
+    return re.sub(r"\r+$", "", text.removeprefix("\ufeff"), flags=re.MULTILINE)
+
+
+def update_backup_settings(config: Config, config_file: Path, old: str) -> str:
     """Return the job's settings with the present token and local port. Other lines stay, such as a cluster's URLs."""
-    # A shell would read the line endings and the byte order mark of a Windows editor as part of the settings.
-    lines = re.findall(r".*\n|.+", re.sub(r"\r+$", "", old.removeprefix("\ufeff"), flags=re.MULTILINE))
+    lines = re.findall(r".*\n|.+", with_unix_line_ends(old))
+    saved_config = f"{CONFIG_VARIABLE}={shlex.quote(str(config_file))}\n"
+    # An existing site has to opt in, because its repository then contains live secrets.
+    if not lines:
+        lines.append(saved_config)
+    for number in _find_assignments(lines, CONFIG_VARIABLE)[-1:]:
+        if not any(_assigns(lines[number], f"{CONFIG_VARIABLE}={value}") for value in ("", config_file)):
+            lines[number] = saved_config
     url = f"http://{config.http_addr.from_here}"
     if not (numbers := _find_assignments(lines, "WUKONG_API")):
         lines.insert(0, f"WUKONG_API={shlex.quote(url)}\n")

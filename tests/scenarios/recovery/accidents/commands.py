@@ -100,13 +100,13 @@ class Shell:
     def new_path(self, name: str) -> Path:
         return self._folder / f"{name}-{next(self._numbers)}"
 
-    def _next_time(self) -> str:
+    def next_time(self) -> str:
         return time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(1_600_000_000 + self.day * 86_400 + next(self._numbers)))
 
     def start(self, version: Path, arguments: tuple[object, ...], log: Path, limit_bytes: int = -1) -> Forked:
         """Start `wukong`. limit_bytes: the largest file that it can write, which stands in for a full disk."""
         # restic lists snapshots of the same time in any order, so a copy that overtakes this command's uses EARLIER.
-        variables = self.variables | {"EARLIER": self._next_time(), "NOW": self._next_time()}
+        variables = self.variables | {"EARLIER": self.next_time(), "NOW": self.next_time()}
         before = (
             f"import os, resource, time; os.environ.update({variables!r}); time.tzset()\n"
             f"resource.setrlimit(resource.RLIMIT_FSIZE, ({limit_bytes}, -1))\n"

@@ -1,0 +1,48 @@
+"""The cases that `wukong setup --restore` leaves to the written procedure."""
+
+import re
+from collections.abc import Mapping
+from pathlib import Path
+
+from wukong.cli.backup.saved_settings import NGINX_FILES, OVERRIDE_FOLDERS, read_system_files
+from wukong.cli.setup.nginx import DIRECTORY
+from wukong.cli.setup.plan import Plan
+from wukong.cli.setup.services import BACKUP_TIMER, SERVER_UNIT
+from wukong.config import Config
+from wukong.errors import WukongError
+
+
+class Refusal(WukongError):
+    def __init__(self, reason: str) -> None:
+        super().__init__(
+            f"nothing was restored, because {reason}. `wukong setup --restore` only recovers a single server on a new "
+            'machine. Follow the written procedure instead: "Recover from a lost machine" in docs/restoring.md'
+        )
+
+
+def check_machine(plan: Plan) -> None:
+    """Refuse a machine on which a reboot or the first start would let clients in."""
+    for unit in (SERVER_UNIT, BACKUP_TIMER):
+        if any(unit.name == each.name for each in plan.locate(unit.parent).glob("*.wants/*")):
+            raise Refusal(f"{unit.name} is enabled on this machine")
+    files = read_system_files(plan.root, [])
+    if sites := [name for name in NGINX_FILES if name in files]:
+        raise Refusal(f"nginx already has Wukong's site, in {plan.root / sites[0]}")
+    if re.search(r"^\s*location /wukong(-files)?/", plan.read(DIRECTORY / "nginx.conf") or "", re.MULTILINE):
+        raise Refusal(f"nginx already has Wukong's site, in {plan.locate(DIRECTORY)}/nginx.conf")
+    check_overrides(files, "this machine's")
+
+
+def check_overrides(files: Mapping[str, bytes], whose: str) -> None:
+    """Refuse variables that replace settings of wk.yaml. For example, the server might look for its data elsewhere."""
+    for name, content in files.items():
+        is_override = str(Path(name).parent) in OVERRIDE_FOLDERS
+        if is_override and re.search(rb"^(?![ \t]*[#;]).*WK_\w+=", content, re.MULTILINE | re.IGNORECASE):
+            raise Refusal(f"{whose} override /{name} sets WK_ variables")
+
+
+def check_single_server(config: Config) -> None:
+    if not config.cluster.is_single_node:
+        raise Refusal("the configuration is that of a cluster")
+    if config.wukong.files.s3.bucket:
+        raise Refusal("the uploaded files are in a bucket")
