@@ -17,6 +17,7 @@ from tests.support.certificates import write_certificate
 from tests.support.debian import program
 from tests.support.nginx import stream_module
 from wukong.cli.setup.plan import Plan
+from wukong.cli.setup.services import render_backup_unit
 
 UNIT = "etc/systemd/system/wukong.service"
 JOB = "etc/systemd/system/wukong-backup.service"
@@ -94,7 +95,8 @@ def test_for_the_settings_of_the_samples_it_writes_the_samples(machine: Machine)
     machine.configure({"webhook.httpAddr": "http://127.0.0.1:8080/webhook"})
     machine.set_up()
     files = machine.files()
-    assert files[JOB] == (DEPLOY / "wukong-backup.service").read_text()
+    differing = directives(files[JOB]) ^ directives((DEPLOY / "wukong-backup.service").read_text())
+    assert {line.partition("=")[0] for line in differing} <= {"PrivateTmp", "ProtectHome"}
     differing = directives(files[UNIT]) ^ directives((DEPLOY / "wukong.service").read_text())
     assert {line.partition("=")[0] for line in differing} - {"PrivateTmp", "ProtectHome"} == {
         "ExecStart",
@@ -354,6 +356,10 @@ def test_only_a_directory_in_an_unusual_place_needs_a_confirmation(machine: Mach
     assert result.exit_code == 1 and "# logger.dir" in result.stderr and "dataDir" not in result.stderr
     machine.set_up("--only", "service")
     assert (machine.root / "srv/app/lib").is_dir()
+
+
+def test_the_sandbox_of_the_job_shows_the_configuration_that_it_saves() -> None:
+    assert "ProtectHome=read-only" in render_backup_unit(Path("/backups"), Path("/home/op/wk.yaml"))
 
 
 def test_a_restore_refuses_options_that_it_would_ignore(machine: Machine) -> None:

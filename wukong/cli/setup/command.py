@@ -193,7 +193,7 @@ def _add_backup_job(plan: "Plan", config: "Config | None", config_file: Path, ba
     from wukong.cli.setup.template import render
 
     backups = backups.absolute() if backups else services.find_backups(plan)
-    plan.add_file(services.BACKUP_UNIT, services.render_backup_unit(backups))
+    plan.add_file(services.BACKUP_UNIT, services.render_backup_unit(backups, config_file))
     plan.add_file(services.BACKUP_TIMER, render(services.BACKUP_TIMER.name))
     if config is not None:
         old = plan.read(services.BACKUP_SETTINGS) or ""

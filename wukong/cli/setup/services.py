@@ -51,11 +51,12 @@ def render_server_unit(config: Config, config_file: Path) -> str:
     )
 
 
-def render_backup_unit(backups: Path) -> str:
+def render_backup_unit(backups: Path, config_file: Path = HOME / "wk.yaml") -> str:
     _check_path("--backups", backups)
     # The shell's script is in single quotes, so its argument needs double ones. systemd halves each backslash.
     in_shell = re.sub(r"[$`]", r"\\\\\g<0>", _quote(backups)).replace("$", "$$")
-    return render(BACKUP_UNIT.name, backups=_quote(backups), backups_in_shell=in_shell, **_sandbox_showing([backups]))
+    sandbox = _sandbox_showing([backups, config_file])
+    return render(BACKUP_UNIT.name, backups=_quote(backups), backups_in_shell=in_shell, **sandbox)
 
 
 def find_config_file(plan: Plan) -> Path:
