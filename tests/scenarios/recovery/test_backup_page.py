@@ -286,7 +286,7 @@ def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_
     errors = site.shell("rm -r /backups; mkdir /backups; wukong backup job /backups", succeeds=False)
     assert "If this server has lost its data" in errors
 
-    site.follow("Recover from a lost machine")
+    site.follow("Recover by hand")
     site.follow("Fetch the backups from restic", SNAPSHOT_ID=snapshot["id"])
     _, retire_empty = re.findall(
         "wukong backup retire .*", site.shell("wukong restore /backups --dry-run", succeeds=False)

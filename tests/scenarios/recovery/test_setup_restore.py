@@ -100,7 +100,7 @@ class Recovery:
         assert not (self.root / UNIT).exists() and not (self.root / DATA / "node.json").exists()
 
     def check_refusal(self, reason: str, *options: object) -> None:
-        self.check_failure(self.restore(*options), reason, '"Recover from a lost machine" in docs/restoring.md')
+        self.check_failure(self.restore(*options), reason, '"Recover by hand" in docs/restoring.md')
 
     def start_server(self) -> None:
         """Replace the live server with one that has the restored directories, and compare its messages and files."""
@@ -204,7 +204,8 @@ def test_a_recovery_beside_the_live_site_only_reads_the_repository_and_starts_no
     data = read_tree(root / DATA)
     commands = succeed(recovery.restore("--json")).json["next"]
     assert read_tree(root / DATA) == data
-    assert len(commands) <= 9 and "wukong-backup.timer" in commands[-1]
+    # The manual has two more lines, and users can chat before the last command.
+    assert len(commands) <= 8 and "wukong-backup.timer" in commands[-1]
 
     # The data of this rehearsal must not go online later, when there are newer backups.
     site.chat()

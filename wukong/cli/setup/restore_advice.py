@@ -76,7 +76,7 @@ def list_next_steps(plan: Plan, config: Config, saved: list[str], missing_files:
             ),
             Step(
                 "If you recognize them, install them:",
-                [f"cp -r {folder} /etc/systemd/"],
+                [f"cp -r {folder} /etc/systemd/ && systemctl daemon-reload"],
             ),
         ]
     check = shlex.join(["wukong", "files", "check"] if config.files_dir else ["wukong", "cluster", "status"])
@@ -84,7 +84,7 @@ def list_next_steps(plan: Plan, config: Config, saved: list[str], missing_files:
     steps += [
         Step(
             "Provide any files that are listed above for the server. Then start it, and check it:",
-            ["systemctl daemon-reload && systemctl enable --now wukong", f"su - {USER} -c {shlex.quote(check)}"],
+            [f"systemctl enable --now wukong && su - {USER} -c {shlex.quote(check)}"],
         ),
         Step("Repeat the erasures, bans and revocations that the plan lists, and those since the backup.", []),
     ]

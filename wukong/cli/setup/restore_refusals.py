@@ -16,7 +16,7 @@ class Refusal(WukongError):
     def __init__(self, reason: str) -> None:
         super().__init__(
             f"nothing was restored, because {reason}. `wukong setup --restore` only recovers a single server on a new "
-            'machine. Follow the written procedure instead: "Recover from a lost machine" in docs/restoring.md'
+            'machine. Follow the written procedure instead: "Recover by hand" in docs/restoring.md'
         )
 
 
