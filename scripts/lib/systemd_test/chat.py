@@ -1,6 +1,6 @@
 """Users of the guide's app, who reach it over TLS. This program runs inside the test's machine.
 
-Usage: chat.py send NAME | find NAME | connect COUNT
+Usage: chat.py send NAME | find NAME | connect COUNT | post-photos | check-photos
 """
 
 import asyncio
@@ -12,13 +12,16 @@ import ssl
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from pathlib import Path
 
 import aiohttp
-from wukong_client import ChannelType, Client, connect, sign_token, text_payload
+from wukong_client import ChannelType, Client, LoginRefused, connect, sign_token, text_payload
 
 HOST = "im.example.com"
 LUNCH = "lunch", ChannelType.GROUP
 TIMEOUT_S = 300
+PHOTO = Path("/srv/users/photo.jpg")
+OLD_TOKEN = PHOTO.with_name("token")
 
 
 def content_of(name: str) -> bytes:
@@ -47,18 +50,44 @@ async def send(site: aiohttp.ClientSession, name: str) -> None:
 
 
 async def find(site: aiohttp.ClientSession, name: str) -> None:
-    """Download the file with this name from the group's history."""
+    assert await download(site, name) == content_of(name)
+
+
+async def download(site: aiohttp.ClientSession, name: str) -> bytes | None:
+    """Return the file with this name from the group's history, or None if no message has it."""
     async with logged_in(site, "bob") as bob:
         chat = {"channel_id": "lunch", "channel_type": 2}
         history = await bob.call("history", chat)
-        payloads = [json.loads(base64.b64decode(message["payload"])) for message in history["messages"]]
-        (url,) = [each["url"] for each in payloads if each.get("name") == name]
+        payloads = [json.loads(base64.b64decode(each["payload"])) for each in history["messages"] if each["payload"]]
+        if not (urls := [each["url"] for each in payloads if each.get("name") == name]):
+            return None
+        (url,) = urls
         async with site.get(url, raise_for_status=False) as response:
             is_private = response.status != 200
         if is_private:
             (url,) = (await bob.call("file_urls", {**chat, "urls": [url]}))["urls"]
     async with site.get(url) as response:
-        assert await response.read() == content_of(name)
+        return await response.read()
+
+
+async def post_photos(site: aiohttp.ClientSession) -> None:
+    """Let Alice and Bob send a photo each, and keep a token of Bob's."""
+    for uid in ("alice", "bob"):
+        async with logged_in(site, uid) as user:
+            await user.send_file(*LUNCH, await asyncio.to_thread(PHOTO.read_bytes), name=f"{uid}.jpg")
+        assert await download(site, f"{uid}.jpg")
+    OLD_TOKEN.write_text(sign_token(os.environ["WK_WUKONG_TOKENSECRET"], "bob"))
+
+
+async def check_photos(site: aiohttp.ClientSession) -> None:
+    """Check that only Alice's photo is left, and that Bob's old token is revoked."""
+    assert await download(site, "alice.jpg") == await asyncio.to_thread(PHOTO.read_bytes)
+    assert await download(site, "bob.jpg") is None
+    try:
+        async with connect(f"wss://{HOST}/ws", "bob", token=OLD_TOKEN.read_text()):
+            raise AssertionError("the revoked token was accepted")
+    except LoginRefused:
+        pass
 
 
 async def connect_many(count: int) -> None:
@@ -85,12 +114,13 @@ async def connect_many(count: int) -> None:
     await asyncio.gather(*map(take_part, range(count)))
 
 
-async def main(action: str, argument: str) -> None:
+async def main(action: str, *arguments: str) -> None:
     async with asyncio.timeout(TIMEOUT_S), aiohttp.ClientSession(raise_for_status=True) as site:
         if action == "connect":
-            await connect_many(int(argument))
+            await connect_many(int(arguments[0]))
         else:
-            await {"send": send, "find": find}[action](site, argument)
+            actions = {"send": send, "find": find, "post-photos": post_photos, "check-photos": check_photos}
+            await actions[action](site, *arguments)
 
 
 if __name__ == "__main__":

@@ -26,7 +26,7 @@ _ENVIRONMENT = {
 # The downloads take the place of the registries.
 _OFFLINE_SETTINGS = {
     "etc/apt/apt.conf.d/offline": 'APT::Get::Assume-Yes "true";\nBinary::apt::APT::Keep-Downloaded-Packages "true";\n',
-    "etc/hosts": "127.0.0.1 localhost im.example.com shop.example.com blog.example.com\n",
+    "etc/hosts": "127.0.0.1 localhost im.example.com shop.example.com blog.example.com vault.example.com\n",
     "etc/dpkg/dpkg.cfg.d/quick": "force-unsafe-io\n",
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /mnt/wheels\n",
     ".cargo/config.toml": '[source.crates-io]\nreplace-with = "local"\n[source.local]\ndirectory = "/mnt/crates"\n',

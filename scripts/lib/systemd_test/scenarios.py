@@ -1,4 +1,4 @@
-"""Follows the guide to production on fresh Debian systems: one builds the wheel, one installs it, one upgrades."""
+"""Follows the guide to production on fresh Debian systems: to build, install, recover and upgrade a server."""
 
 import argparse
 import json
@@ -7,18 +7,19 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 import traceback
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from scripts.lib.systemd_test import other_sites
+from scripts.lib.systemd_test import lost_machine, other_sites
+from scripts.lib.systemd_test.checks import check_renewal, expect, say, take_backup
 from scripts.lib.systemd_test.downloads import RELEASES, Downloads
 from scripts.lib.systemd_test.guide import Guide
 from scripts.lib.systemd_test.machine import Failed, Machine, fresh_machine
 from scripts.lib.systemd_test.surroundings import (
     APP_PACKAGES,
     chat,
+    install_certificate_authority,
     move_app,
     start_certificate_authority,
     trust_own_certificate,
@@ -30,15 +31,6 @@ EARLIER_COMMIT, EARLIER_VERSION = "2b934920", "0.8.0"
 CONNECTIONS = 2_000
 RESTORE_TIMEOUT_S = 120
 EXIT_SKIPPED = 77
-
-
-def say(text: str) -> None:
-    print(time.strftime("%H:%M:%S"), text, flush=True)
-
-
-def expect(text: str, output: str) -> None:
-    if text not in output:
-        raise Failed(f"expected {text!r} in:\n{output}")
 
 
 def build_wheel(machine: Machine, guide: Guide, wheels: Path) -> Path:
@@ -59,15 +51,9 @@ def build_wheel(machine: Machine, guide: Guide, wheels: Path) -> Path:
     return wheel
 
 
-def take_backup(machine: Machine) -> None:
-    before = int(machine.run("ls /backups | wc -l"))
-    machine.run("systemctl start wukong-backup")
-    expect(str(before + 1), machine.run("ls /backups | wc -l"))
-    machine.run("wukong backup verify /backups")
-
-
 def install(machine: Machine, guide: Guide, wheel: Path) -> None:
     machine.copy_in(wheel, f"release/{wheel.name}")
+    install_certificate_authority(machine)
     start_certificate_authority(machine)
     other_sites.install(machine)
     for heading in ("Get a certificate", "Install the command", "Create a configuration"):
@@ -146,7 +132,7 @@ def restore(machine: Machine, guide: Guide) -> None:
         steps = [block for each in ("Prepare a shell", *headings) for block in guide.blocks("restoring.md", each)]
         machine.run("".join(steps), timeout_s=RESTORE_TIMEOUT_S)
 
-    follow("Close the site", "Recover from a lost machine")
+    follow("Close the site", "Recover by hand")
     machine.run("rm -rf /var/lib/wukong/wukongdata")
     check_closed_after_reboot(machine)
     follow("Create the new cluster", "On one machine")
@@ -161,7 +147,7 @@ def restore(machine: Machine, guide: Guide) -> None:
 
 
 def prepare_new_machine(machine: Machine, guide: Guide) -> None:
-    """Remove what `wukong setup` and the server have written, and install the saved files again."""
+    """Remove what `wukong setup`, certbot and the server have written, and install the saved files again."""
     machine.run("""
         systemctl disable --now wukong wukong-backup.timer app
         mkdir /srv/saved
@@ -169,6 +155,9 @@ def prepare_new_machine(machine: Machine, guide: Guide) -> None:
         cp /srv/app/backend.env /srv/saved
         rm -r /var/lib/wukong/wukongdata /etc/systemd/system/wukong* /etc/nginx/conf.d/wukong.conf
         systemctl daemon-reload
+        cp /etc/letsencrypt/live/im.example.com/fullchain.pem /etc/nginx/im.example.com.pem
+        cp /etc/letsencrypt/live/im.example.com/privkey.pem /etc/nginx/im.example.com.key
+        certbot delete --non-interactive --cert-name im.example.com
     """)
     # An operator may have prepared the shell already.
     steps = guide.block("restoring.md", "Prepare a shell") + "cd /srv/saved\n"
@@ -176,6 +165,20 @@ def prepare_new_machine(machine: Machine, guide: Guide) -> None:
     expect("masked", machine.run("systemctl reload-or-restart nginx", succeeds=False))
     check_closed_after_reboot(machine)
     say("ok: a prepared machine stays closed after a reboot, and after setup's command for nginx")
+
+
+def complete_new_machine(machine: Machine, guide: Guide) -> None:
+    """Replace the saved certificate with one that certbot renews."""
+    start_certificate_authority(machine)
+    machine.run(guide.block("install.md", "Put nginx in front") + guide.block("install.md", "Get a certificate"))
+    saved, folder = "/etc/nginx/im.example.com", "/etc/letsencrypt/live/im.example.com"
+    expect(f"{saved}.pem", machine.run(f"cat {lost_machine.SITE_FILE}"))
+    machine.run(f"""
+        sed -i 's|{saved}.pem|{folder}/fullchain.pem|; s|{saved}.key|{folder}/privkey.pem|' {lost_machine.SITE_FILE}
+        systemctl reload nginx
+    """)
+    check_renewal(machine)
+    say("ok: certbot takes over from the saved certificate")
 
 
 def move_directories(machine: Machine) -> None:
@@ -295,7 +298,7 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
     say(f"fetching Debian {downloads.release} and the packages")
     downloads.fetch_base()
     for_building = guide.packages("Get a wheel", "From a git URL")
-    for_serving = [guide.packages("Get a certificate"), ["pebble", *other_sites.PACKAGES]]
+    for_serving = [guide.packages("Get a certificate"), ["pebble", *other_sites.PACKAGES], lost_machine.PACKAGES]
     downloads.fetch_debs([*for_serving, *([] if wheel else [for_building])])
     for each in (guide, earlier):
         downloads.fetch_wheels(each.checkout, *APP_PACKAGES)
@@ -303,7 +306,7 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
         downloads.fetch_crates(guide.checkout)
         with fresh_machine(work / "builder", downloads) as machine:
             wheel = build_wheel(machine, guide, downloads.base.parent)
-    if only != "upgrade":
+    if only in (None, "install"):
         with fresh_machine(work / "server", downloads) as machine:
             install(machine, guide, wheel)
             use(machine, guide)
@@ -311,9 +314,16 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
             restore(machine, guide)
             prepare_new_machine(machine, guide)
             restore(machine, guide)
+            complete_new_machine(machine, guide)
             move_directories(machine)
             let_certificate_expire(machine)
-    if only != "install":
+    if only in (None, "recovery"):
+        with fresh_machine(work / "lost", downloads) as machine:
+            install(machine, guide, wheel)
+            lost_machine.run_site(machine, guide, work / "kept")
+        with fresh_machine(work / "new", downloads) as machine:
+            lost_machine.recover(machine, guide, wheel, work / "kept")
+    if only in (None, "upgrade"):
         with fresh_machine(work / "upgraded", downloads) as machine:
             install_earlier(machine, earlier)
             upgrade(machine, guide, wheel)
@@ -323,7 +333,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="scripts/test-systemd", description=f"{__doc__} It tests the last commit.")
     parser.add_argument("--cache", type=Path, help="keep the base system, the packages and the wheel in this directory")
     parser.add_argument("--wheel", type=Path, help="install this wheel instead of building one")
-    parser.add_argument("--only", choices=["install", "upgrade"], help="leave out the other server")
+    parser.add_argument("--only", choices=["install", "recovery", "upgrade"], help="run only this scenario")
     parser.add_argument("--debian", type=int, choices=RELEASES, help="test only this release instead of all")
     options = parser.parse_args()
     if os.geteuid() != 0 or not all(map(shutil.which, ["debootstrap", "systemd-nspawn", "cargo"])):

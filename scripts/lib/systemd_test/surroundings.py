@@ -30,7 +30,7 @@ def trust_own_certificate(machine: Machine, host: str, certificate: str, key: st
     """)
 
 
-def start_certificate_authority(machine: Machine) -> None:
+def install_certificate_authority(machine: Machine) -> None:
     """Let certbot use Pebble, which checks requests on port 80 as Let's Encrypt does."""
     files = {"certificate": "/etc/pebble/certificate.pem", "privateKey": "/etc/pebble/key.pem"}
     addresses = {"listenAddress": "localhost:14000", "managementListenAddress": "localhost:15000", "httpPort": 80}
@@ -38,12 +38,17 @@ def start_certificate_authority(machine: Machine) -> None:
     options = "server = https://localhost:14000/dir\nagree-tos = true\nregister-unsafely-without-email = true\n"
     machine.write("root/.config/letsencrypt/cli.ini", options)
     trust_own_certificate(machine, "localhost", *files.values())
+    machine.run("apt install pebble")
+
+
+def start_certificate_authority(machine: Machine) -> None:
+    """Pebble doesn't survive a reboot, and has a new root certificate and no accounts after each start."""
     machine.run("""
-        apt install pebble
+        rm -rf /etc/letsencrypt/accounts
         systemd-run -E PEBBLE_VA_NOSLEEP=1 -E PEBBLE_WFE_NONCEREJECT=0 -E PEBBLE_AUTHZREUSE=0 \\
             pebble -config /etc/pebble/config.json
         curl -sS --retry 20 --retry-all-errors https://localhost:15000/roots/0 \\
-            -o /usr/local/share/ca-certificates/pebble.crt
+            -o /usr/local/share/ca-certificates/pebble-$(date +%s).crt
         update-ca-certificates
     """)
 
