@@ -178,8 +178,9 @@ def test_a_recovery_beside_the_live_site_only_reads_the_repository_and_starts_no
         dataDir=f"/{DATA}",
     )
     (root / plugin.parents[1].relative_to("/")).mkdir(parents=True)
+    from_certbot = "/etc/letsencrypt/live/im.example.com/fullchain.pem"
     files = {
-        NGINX_SITE: "ssl_certificate /etc/tls/site.pem;\ndeny all;\n",
+        NGINX_SITE: f"ssl_certificate /etc/tls/site.pem;\nssl_certificate {from_certbot};\ndeny all;\n",
         OVERRIDE: "[Service]\n#Environment=WK_MODE=x\n",
     }
     recovery.save_settings({**files, OVERRIDE.replace("override", "secret"): None})
@@ -191,6 +192,7 @@ def test_a_recovery_beside_the_live_site_only_reads_the_repository_and_starts_no
     for words in ("login.pem", "site.pem", "filter.wkp", "secret.conf", "old machine is off", "first value of"):
         assert words in done.stdout
     assert "opens the site immediately" not in done.stdout
+    assert "certbot certonly" in done.stdout and from_certbot not in done.stdout
     assert (root / HOME / "wk.yaml").read_text() == recovery.config.read_text()
     backend = f"WK_BACKENDTOKEN=the-token-of-the-backend\nWK_WUKONG_TOKENSECRET={SECRETS[0]}\n"
     assert (root / HOME / "backend.env").read_text() == backend

@@ -22,7 +22,7 @@ DIRECTORY: Final = Path("/etc/nginx")
 KERNEL_SETTINGS: Final = Path("/etc/sysctl.d/30-wukong.conf")
 _UNSENT_LIMIT: Final = Path("/proc/sys/net/ipv4/tcp_notsent_lowat")
 _UNLIMITED: Final = ("4294967295", "-1")
-_CERTBOT_DIRECTORY: Final = Path("/etc/letsencrypt/live")
+CERTBOT_DIRECTORY: Final = Path("/etc/letsencrypt/live")
 _HEADER: Final = "# Written by `wukong setup`, which asks before it replaces your changes.\n"
 _DEFAULT_BUCKET_BYTES: Final = 64
 _BUCKET_OVERHEAD_BYTES: Final = 18
@@ -143,7 +143,7 @@ def _find_certificate(plan: Plan, configuration: Directive, site_file: Path, hos
         for certificate, key in zip(server.find("ssl_certificate"), server.find("ssl_certificate_key"), strict=False)
         if all(re.fullmatch(r"[\w/.*@+-]+", "".join(each.arguments)) for each in (certificate, key))
     ]
-    certbot = _CERTBOT_DIRECTORY / host / "fullchain.pem", _CERTBOT_DIRECTORY / host / "privkey.pem"
+    certbot = CERTBOT_DIRECTORY / host / "fullchain.pem", CERTBOT_DIRECTORY / host / "privkey.pem"
     pairs = *installed, own_certificate(directory, host), certbot
     return next((pair for pair in pairs if os.path.exists(plan.locate(pair[0]))), None)
 

@@ -40,6 +40,9 @@ def list_lacking(plan: Plan, config: Config, settings: Mapping[str, bytes]) -> l
             needed |= dict.fromkeys(text.splitlines(), "a plugin, or a file that the job could not read")
         elif name.startswith("etc/"):
             needed |= dict.fromkeys(_NEEDED_FILE.findall(text), f"used in {Path(name).name}")
+    if host := _find_host(config):
+        # The next steps get a new certificate, and a copy of the old one would be in certbot's way.
+        needed = {path: why for path, why in needed.items() if Path(path).parent != nginx.CERTBOT_DIRECTORY / host}
     lacking = [f"{path} ({why})" for path, why in needed.items() if not os.path.exists(plan.locate(Path("/", path)))]
     lacking += [f"the plugin {hook.plugin} (wukong.beforeSend)" for hook in config.wukong.pre_send_hooks if hook.plugin]
     heading = ["The settings need these files, which the backup doesn't contain:"] if lacking else []
@@ -86,7 +89,11 @@ def list_next_steps(plan: Plan, config: Config, saved: list[str], missing_files:
             "Provide any files that are listed above for the server. Then start it, and check it:",
             [f"systemctl enable --now wukong && su - {USER} -c {shlex.quote(check)}"],
         ),
-        Step("Repeat the erasures, bans and revocations that the plan lists, and those since the backup.", []),
+        Step(
+            f"As the user {USER}, repeat the erasures, bans and revocations that the plan lists, and those since the "
+            "backup.",
+            [],
+        ),
     ]
     if host:
         steps += _list_nginx_steps(plan, host, sites)
@@ -109,7 +116,11 @@ def _list_nginx_steps(plan: Plan, host: str, sites: list[str]) -> list[Step]:
     )
     has_own_certificate = plan.locate(nginx.own_certificate(nginx.DIRECTORY, host)[0]).exists()
     commands = [certbot] * (not has_own_certificate) + ["wukong setup --only nginx"]
-    steps = [Step(f"Point {host} to this machine, and write the nginx site. Don't reload nginx yet:", commands)]
+    text = (
+        f"Point {host} to this machine, and write the nginx site. A reload of nginx or a reboot then opens the site, "
+        "so skip the `next:` commands that setup prints:"
+    )
+    steps = [Step(text, commands)]
     if sites:
         compare = "; ".join(f"diff -u /{name} {SAVED_FOLDER / name} | cat -v" for name in sites)
         text = "Compare it with the saved site, and copy the changes that you recognize, such as access restrictions:"
