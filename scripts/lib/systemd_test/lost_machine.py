@@ -72,6 +72,8 @@ def run_site(machine: Machine, guide: Guide, kept: Path) -> None:
         systemctl daemon-reload; systemctl stop wukong-backup.timer; systemctl start wukong-backup
         cp -r /etc/wukong/backup.env /var/lib/wukong/.ssh /srv/saved
     """)
+    (fetch_config,) = re.findall(r"^#.*?: (.*)", guide.block("restoring.md", "Prepare a new machine"), re.M)
+    machine.run(f"{fetch_config}; cmp wk.yaml /var/lib/wukong/wk.yaml")
     kept.mkdir()
     subprocess.run(["cp", "--archive", *(machine.root / "srv" / each for each in _KEPT_FOLDERS), kept], check=True)
     say("ok: the job has copied the site and its settings over SFTP")

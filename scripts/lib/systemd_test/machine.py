@@ -20,6 +20,7 @@ _ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
     "HOME": "/root",
     "SYSTEMD_PAGER": "",
+    "TERM": "dumb",  # keeps progress bars out of the output
     "LANG": "C.UTF-8",
     "DEBIAN_FRONTEND": "noninteractive",
 }
