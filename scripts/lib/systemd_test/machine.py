@@ -20,13 +20,14 @@ _ENVIRONMENT = {
     "PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin",
     "HOME": "/root",
     "SYSTEMD_PAGER": "",
+    "TERM": "dumb",  # keeps progress bars out of the output
     "LANG": "C.UTF-8",
     "DEBIAN_FRONTEND": "noninteractive",
 }
 # The downloads take the place of the registries.
 _OFFLINE_SETTINGS = {
     "etc/apt/apt.conf.d/offline": 'APT::Get::Assume-Yes "true";\nBinary::apt::APT::Keep-Downloaded-Packages "true";\n',
-    "etc/hosts": "127.0.0.1 localhost im.example.com shop.example.com blog.example.com\n",
+    "etc/hosts": "127.0.0.1 localhost im.example.com shop.example.com blog.example.com vault.example.com\n",
     "etc/dpkg/dpkg.cfg.d/quick": "force-unsafe-io\n",
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /mnt/wheels\n",
     ".cargo/config.toml": '[source.crates-io]\nreplace-with = "local"\n[source.local]\ndirectory = "/mnt/crates"\n',
@@ -92,7 +93,9 @@ class Machine:
             time.sleep(0.5)
         raise Failed(f"the test container did not boot; the end of its log:\n{log.read_text(errors='replace')[-2000:]}")
 
-    def run(self, script: str, directory: str = "/root", *, succeeds: bool = True) -> str:
+    def run(
+        self, script: str, directory: str = "/root", *, succeeds: bool = True, timeout_s: int = COMMAND_TIMEOUT_S
+    ) -> str:
         """Run commands as root until one fails, and return their output."""
         shell = ["bash", "-o", "pipefail", "-ec", f"cd {directory}\n{script}"]
         done = subprocess.run(
@@ -102,7 +105,7 @@ class Machine:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=COMMAND_TIMEOUT_S,
+            timeout=timeout_s,
             check=False,
         )
         if (done.returncode == 0) != succeeds:
