@@ -358,6 +358,13 @@ def test_only_a_directory_in_an_unusual_place_needs_a_confirmation(machine: Mach
     assert (machine.root / "srv/app/lib").is_dir()
 
 
+@pytest.mark.parametrize("directory", ["/var/lib/cloud/scripts/per-boot", "/var/lib/dpkg/updates"])
+def test_yes_does_not_confirm_a_directory_whose_files_root_runs(machine: Machine, directory: str) -> None:
+    machine.configure({"logger.dir": directory})
+    result = machine.run("--only", "service", "--yes")
+    assert result.exit_code == 1 and f"{directory}  # logger.dir" in result.stderr
+
+
 def test_the_sandbox_of_the_job_shows_the_configuration_that_it_saves() -> None:
     assert "ProtectHome=read-only" in render_backup_unit(Path("/backups"), Path("/home/op/wk.yaml"))
 

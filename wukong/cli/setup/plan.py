@@ -24,6 +24,7 @@ _STOP_SIGNALS: Final = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIG
 _USUAL_PLACE: Final = re.compile(r"/(var/lib|var/log|srv|home)/wukong[^/]*(/.*)?|/(?!(home|opt|srv|tmp|var)(/|$)).+")
 _SYSTEM_PLACE: Final = re.compile(
     r"/(bin|boot|dev|etc|lib\w*|nix|proc|root|run|sbin|snap|sys|usr|var/spool)(/.*)?|/opt/wukong[^/]*/.*|/home/.*/\..*"
+    r"|/var/lib/(apt|cloud|dpkg|polkit-1|rpm|snapd|systemd)/.*"
 )
 
 
