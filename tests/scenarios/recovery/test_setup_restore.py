@@ -327,8 +327,10 @@ def test_nothing_that_the_user_of_the_job_can_write_is_trusted_by_root(recovery:
     assert not (root / "etc").exists()
 
     script = 'echo "$(id -u) $(id -G) ${WUKONG_TOKEN:-}" > ~/seen; printf "\\033[2J\\n"\n'
-    backup_env = recovery.write_job_settings(script)
-    backup_env.chmod(0o600)
+    # In root's home, a copy that was made with tar or rsync still belongs to the job's user.
+    backup_env = write(root / "root/backup.env", recovery.write_job_settings(script).read_text())
+    backup_env.parent.chmod(0o700)
+    second_user.give_to(second_user.NOBODY, backup_env)
     assert "\033" not in succeed(recovery.restore(backup_env=backup_env)).output
     assert (root / HOME / "seen").read_text().split() == [str(second_user.NOBODY)] * 2
     written = [root / "etc/wukong/backup.env", *(root / HOME).rglob("*"), *(root / "backups").rglob("*")]

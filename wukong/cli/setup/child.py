@@ -75,12 +75,14 @@ class Child:
 
     def read(self, path: Path) -> bytes:
         """Read a file that the operator has named. The child does that if its user could redirect the path."""
-        path = path.absolute()
-        if (user := self._user) and any(
-            each.is_symlink() or each.stat().st_uid == user.pw_uid for each in (path, *path.parents)
-        ):
+        if self._user is None:
+            return path.read_bytes()
+        path, uid = path.absolute(), self._user.pw_uid
+        if path.is_symlink() or any(each.is_symlink() or each.stat().st_uid == uid for each in path.parents):
             return self.run(path.read_bytes, bytes)
-        return path.read_bytes()
+        # In /tmp, the file's owner could replace it with a link.
+        with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:
+            return file.read()
 
     def _serve(self, step: Callable[[], object], output: int, lifeline: int) -> NoReturn:
         try:
