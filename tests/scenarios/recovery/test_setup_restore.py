@@ -213,6 +213,58 @@ def test_a_recovery_beside_the_live_site_only_reads_the_repository_and_starts_no
     assert done.status and "from other backups" in done.output and read_tree(root / DATA) == data
 
 
+def test_a_second_run_refuses_an_earlier_result_that_does_not_fit_any_more(recovery: Recovery) -> None:
+    recovery.save_settings({})
+    succeed(recovery.restore())
+    data_dir, files_dir = recovery.root / DATA, recovery.root / HOME / "wukongdata/files"
+    moved_files = recovery.configure({"files": {"url": "https://im.example.com", "dir": "/data/files"}})
+    runs = [recovery.restore("--config", each) for each in (moved_files, recovery.configure(cluster={"nodeId": 7}))]
+    shutil.rmtree(files_dir)
+    runs.append(recovery.restore())
+    assert [each.status for each in runs] == [1, 1, 1]
+    assert f"move {data_dir} and {files_dir} aside" in runs[-1].output
+
+    shutil.rmtree(data_dir)
+    succeed(recovery.restore())
+    recovery.start_server()
+
+
+def test_a_snapshot_that_is_dated_in_the_future_does_not_hide_the_backups_of_a_recovered_site(
+    recovery: Recovery,
+) -> None:
+    site = recovery.site
+    succeed(recovery.run_job())
+    succeed(recovery.restore())
+    # The lost machine had a wrong clock during its last copy.
+    tags = ",".join(site.list_snapshots()[0]["tags"])
+    site.shell.paste(f"cd {site.backups}; NOW='2100-01-01 00:00:00' restic backup . --host wukong --tag {tags}")
+    recovery.start_server()
+    site.chat()
+    site.backups, recovery.root = recovery.root / "backups", site.shell.new_path("machine")
+    succeed(recovery.run_job())
+    recovery.check_refusal("dated in the future")
+
+
+def test_it_says_when_it_relies_on_local_backups_or_cannot_fetch_them(recovery: Recovery) -> None:
+    recovery.save_settings({})
+    local = shutil.copytree(recovery.site.backups, recovery.root / "backups", ignore=shutil.ignore_patterns("files"))
+    done = recovery.restore()
+    assert done.status == 1 and f"{local} already has 2 backups" in done.output, done.output
+    done = recovery.restore("--config", recovery.config, backup_env=write(recovery.root / "empty.env", ""))
+    assert "specify no repository" in done.output
+
+    recovery.root = recovery.site.shell.new_path("machine")
+    max((recovery.repository / "data").glob("*/*"), key=lambda each: each.stat().st_size).unlink()
+    recovery.check_failure(recovery.restore(), "If the repository is damaged")
+
+
+def test_a_configuration_that_is_already_in_place_becomes_private(recovery: Recovery) -> None:
+    config = write(recovery.root / HOME / "wk.yaml", recovery.config.read_text())
+    config.chmod(0o644)
+    succeed(recovery.restore("--config", config))
+    assert config.stat().st_mode & 0o777 == 0o600
+
+
 def test_after_each_failure_a_second_run_recovers_the_site_and_its_backups_resume(recovery: Recovery) -> None:
     site, root = recovery.site, recovery.root
     site.chat()
@@ -297,6 +349,8 @@ def test_it_leaves_each_unusual_case_to_the_written_procedure(recovery: Recovery
 
     recovery.save_settings({OVERRIDE: variable})
     recovery.check_refusal("the saved override")
+    recovery.save_settings({OVERRIDE: "[Service]\nEnvironmentFile=-/etc/wukong/server.env\n"})
+    recovery.check_refusal("may set WK_ variables")
     site.shell.paste("restic tag --tag wukong --add wukong-diverged")
     recovery.check_refusal("have diverged")
     # Only the tags show that the newest snapshot is of a server that has started empty.

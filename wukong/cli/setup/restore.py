@@ -78,6 +78,8 @@ def restore_site(
     if found.snapshot:
         typer.echo(f"Fetching the backups into {base.locate(backups)} ...", err=True)
         child.run(partial(fetch_backups, job_settings, base.locate(backups), found.snapshot), NoneType)
+    else:
+        warn(f"the job's settings specify no repository, so only the backups in {base.locate(backups)} are used")
     identity, restore_plan = child.run(data.describe, tuple[str, str])
     lacking = restore_advice.list_lacking(base, config, found.settings)
     lines = [restore_plan, _describe_settings(found, given_config), *lacking, ""]

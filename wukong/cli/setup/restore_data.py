@@ -27,6 +27,7 @@ from wukong.cli.setup.restore_refusals import Refusal
 from wukong.cli.setup.services import HOME
 from wukong.config import Config
 from wukong.errors import DataError
+from wukong.files.store import OWNER_NAME
 from wukong.store import datadir
 
 _UNFINISHED_NAMES: Final = {"store", "wal", "node.tmp"}
@@ -59,8 +60,8 @@ class DataRestore:
         """Return the identity of the restore point, and the restore plan."""
         attempt = self._find_attempt()
         lineage, point = self._choose_point()
-        if attempt.is_finished and attempt.point != point.identity:
-            raise Refusal(f"{self.data_dir} contains data that an earlier run has restored from other backups")
+        if attempt.is_finished:
+            self._check_earlier_result(attempt, point)
         self._open_store(lineage, point, attempt)
         report_progress("reading later changes")
         return point.identity, make_plan(lineage, point).text + "".join(
@@ -109,6 +110,21 @@ class DataRestore:
             raise Refusal(f"{self.data_dir} already contains data")
         return _Attempt(str(self.data_dir), datadir.random_id())
 
+    def _check_earlier_result(self, attempt: _Attempt, point: RestorePoint) -> None:
+        """Refuse the result of a finished attempt, unless it is what this run would restore."""
+        info = datadir.read_info(self.data_dir)
+        if attempt.point != point.identity:
+            difference = "from other backups"
+        elif info and info.node_id != self._config.cluster.node_id:
+            difference = "for another cluster.nodeId"
+        elif self.files_dir and not (self.files_dir / OWNER_NAME).exists():
+            difference = f"without the uploaded files in {self.files_dir}"
+        else:
+            return
+        refusal = Refusal(f"{self.data_dir} contains data that an earlier run has restored {difference}")
+        directories = " and ".join(str(each) for each in (self.data_dir, self.files_dir) if each)
+        raise with_details(refusal, f"To restore again, first move {directories} aside")
+
     def _delete_unfinished(self) -> None:
         for path in (self.data_dir / name for name in _UNFINISHED_NAMES):
             if path.is_dir():
@@ -156,7 +172,7 @@ def write_settings(config_file: Path, content: bytes, config: Config) -> list[st
     for path, data in files.items():
         if path.exists() and path.read_bytes() != data:
             warn(f"the previous {path.name} was kept as {path.rename(f'{path}.old-{int(time.time())}')}")
-        if not path.exists():
-            with os_errors_at(path):
-                datadir.write_durably(path, data)
+        # This also replaces an identical file, which others may be able to read.
+        with os_errors_at(path):
+            datadir.write_durably(path, data)
     return list(map(str, files))

@@ -6,7 +6,7 @@ import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Final
 
@@ -17,10 +17,11 @@ from wukong.backup.manifest import UNFINISHED
 from wukong.cli.backup import restic
 from wukong.cli.backup.job_directory import JobDirectory
 from wukong.cli.backup.saved_settings import fetch_settings
-from wukong.cli.common.output import os_errors_at
+from wukong.cli.common.output import format_count, os_errors_at, warn
 from wukong.cli.setup.child import report_progress
-from wukong.cli.setup.restore_refusals import Refusal
+from wukong.cli.setup.restore_refusals import WRITTEN_PROCEDURE, Refusal
 from wukong.errors import WukongError
+from wukong.limits import MAX_CLOCK_AHEAD_MS
 
 _STAGING_FOLDER: Final = f"fetched{UNFINISHED}"
 """In the backup directory. The job neither copies it nor takes it for a backup."""
@@ -58,8 +59,12 @@ def find_newest(job_settings: str, backups: Path) -> Found:
             f"RESTIC_REPOSITORY={restic.NO_COPIES} in the job's settings"
         )
     newest = usable[-1]
-    # A wrong clock may have dated earlier settings in the future.
-    limit = max(newest.time, datetime.now().astimezone())
+    limit = datetime.now().astimezone() + timedelta(milliseconds=MAX_CLOCK_AHEAD_MS)
+    # The job marks only its own cluster's snapshots as misdated, so this one may be from before an earlier recovery.
+    if newest.time > limit:
+        raise Refusal(
+            f"snapshot {newest.id[:8]} is dated in the future, so it may not be the newest (check this machine's clock)"
+        )
     if not (saved := [each for each in saved if each.installation == newest.installation and each.time <= limit]):
         return Found(newest)
     with _open_repository(backups, "Check the connection and the free space in /tmp") as repository:
@@ -73,12 +78,17 @@ def fetch_backups(job_settings: str, backups: Path, snapshot: restic.Snapshot) -
     with _open_repository(backups, f"Check the connection and the free space in {backups}") as repository:
         shutil.rmtree(staging, ignore_errors=True)
         names, present = repository.list_folders(snapshot), set(os.listdir(backups))
+        if skipped := names & present:
+            warn(
+                f"{backups} already has {format_count(len(skipped), 'backup')} of the repository. If the local copies "
+                "may be incomplete or damaged, pass an empty directory with --backups"
+            )
         if names <= present:
             return
         try:
             free_bytes = shutil.disk_usage(backups).free
             with ThreadPoolExecutor() as pool:
-                fetching = pool.submit(repository.fetch_all, snapshot, staging, names & present)
+                fetching = pool.submit(repository.fetch_all, snapshot, staging, skipped)
                 # restic 0.14 doesn't report the progress of a restore.
                 while wait([fetching], timeout=0.5).not_done:
                     fetched_bytes = max(0, free_bytes - shutil.disk_usage(backups).free)
@@ -98,7 +108,9 @@ def _open_repository(backups: Path, advice: str) -> Iterator[restic.Repository]:
         try:
             yield restic.Repository(backups, "", "", lock)
         except restic.Failure as failure:
-            raise WukongError(f"{failure}. {advice}. Then run the command again") from None
+            error = WukongError(f"{failure}. {advice}. Then run the command again")
+            error.add_note(f"  If the repository is damaged, follow the written procedure: {WRITTEN_PROCEDURE}")
+            raise error from None
 
 
 def _export(job_settings: str) -> None:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Final
 
 from wukong.cli.backup.saved_settings import NGINX_FILES, OVERRIDE_FOLDERS, read_system_files
 from wukong.cli.setup.nginx import DIRECTORY
@@ -11,12 +12,14 @@ from wukong.cli.setup.services import BACKUP_TIMER, SERVER_UNIT
 from wukong.config import Config
 from wukong.errors import WukongError
 
+WRITTEN_PROCEDURE: Final = '"Recover from a lost machine" in docs/restoring.md'
+
 
 class Refusal(WukongError):
     def __init__(self, reason: str) -> None:
         super().__init__(
             f"nothing was restored, because {reason}. `wukong setup --restore` only recovers a single server on a new "
-            'machine. Follow the written procedure instead: "Recover from a lost machine" in docs/restoring.md'
+            f"machine. Follow the written procedure instead: {WRITTEN_PROCEDURE}"
         )
 
 
@@ -39,6 +42,9 @@ def check_overrides(files: Mapping[str, bytes], whose: str) -> None:
         is_override = str(Path(name).parent) in OVERRIDE_FOLDERS
         if is_override and re.search(rb"^(?![ \t]*[#;]).*WK_\w+=", content, re.MULTILINE | re.IGNORECASE):
             raise Refusal(f"{whose} override /{name} sets WK_ variables")
+        is_for_server = Path(name).parent.name == f"{SERVER_UNIT.name}.d"
+        if is_for_server and re.search(rb"^[ \t]*EnvironmentFile[ \t]*=[ \t]*\S", content, re.MULTILINE):
+            raise Refusal(f"{whose} override /{name} may set WK_ variables through EnvironmentFile")
 
 
 def check_single_server(config: Config) -> None:
