@@ -368,7 +368,7 @@ def test_it_leaves_each_unusual_case_to_the_written_procedure(recovery: Recovery
     recovery.check_refusal("two installations", "--config", recovery.config)
 
 
-@pytest.mark.skipif(not second_user.is_available(), reason="only root can switch to another user")
+@pytest.mark.skipif(not second_user.is_available(), reason="this user cannot run the program as another user")
 def test_nothing_that_the_user_of_the_job_can_write_is_trusted_by_root(recovery: Recovery) -> None:
     root = recovery.root
     recovery.save_settings({OVERRIDE: "[Service]\nUser=root\n"})
