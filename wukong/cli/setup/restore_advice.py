@@ -114,11 +114,13 @@ def _list_nginx_steps(plan: Plan, host: str, sites: list[str]) -> list[Step]:
     certbot = (
         f"certbot certonly --webroot -w /var/www/html -d {shlex.quote(host)} --deploy-hook 'systemctl reload nginx'"
     )
-    has_own_certificate = plan.locate(nginx.own_certificate(nginx.DIRECTORY, host)[0]).exists()
+    certificate, key = nginx.own_certificate(nginx.DIRECTORY, host)
+    has_own_certificate = plan.locate(certificate).exists()
     commands = [certbot] * (not has_own_certificate) + ["wukong setup --only nginx"]
+    alternative = "" if has_own_certificate else f" Instead of certbot, you can provide {certificate} and {key}."
     text = (
-        f"Point {host} to this machine, and write the nginx site. A reload of nginx or a reboot then opens the site, "
-        "so skip the `next:` commands that setup prints:"
+        f"Point {host} to this machine, and write the nginx site.{alternative} A reload of nginx or a reboot then "
+        "opens the site, so skip the `next:` commands that setup prints:"
     )
     steps = [Step(text, commands)]
     if sites:
