@@ -273,3 +273,19 @@ async def test_a_request_that_equals_its_example_gets_no_hint_about_an_empty_lis
     answer = await api.call("POST", "/import/tokens", {"tokens": []})
     assert answer.status == 200
     assert "x-wukong-hint" not in answer.headers
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("/channel/slow_mode", {**GROUP, "seconds": 0}),
+        ("/channel/send_ban", {**GROUP, "send_ban": 0}),
+        ("/user/send_ban", {"uid": "alice", "send_ban": 0}),
+    ],
+)
+async def test_a_zero_that_turns_something_off_is_not_reported_as_missing(
+    api: Api, path: str, body: dict[str, Any]
+) -> None:
+    assert (await api.call("POST", "/channel", GROUP)).status == 200
+    answer = await api.call("POST", path, body)
+    assert (answer.status, answer.headers.get("x-wukong-hint")) == (200, None)

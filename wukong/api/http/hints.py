@@ -66,6 +66,17 @@ def missing_fields(request: Any) -> dict[str, str]:
     }
 
 
+def accepted_missing_fields(request: Any, *, is_strict: bool) -> dict[str, str]:
+    """Like `missing_fields` for an accepted request, without the zeros that its sender must have meant.
+
+    Omitting such a field would have given it another default, or caused a strict route to refuse the request."""
+    if not (missing := missing_fields(request)):
+        return missing
+    fields = msgspec.structs.fields(request)
+    explicit = {field.name for field in fields if (is_strict if field.required else field.default)}
+    return {name: text for name, text in missing.items() if name not in explicit or getattr(request, name) != 0}
+
+
 def _has_value(request: Any, name: str) -> bool:
     value = getattr(request, name)
     return bool(value.strip() if isinstance(value, str) else value)
