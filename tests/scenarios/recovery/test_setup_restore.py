@@ -185,7 +185,8 @@ def test_a_recovery_beside_the_live_site_only_reads_the_repository_and_starts_no
     }
     recovery.save_settings({**files, OVERRIDE.replace("override", "secret"): None})
     before = read_tree(recovery.repository)
-    recovery.check_failure(site.wukong(*recovery.arguments()), "The newest entry", "Settings: saved", "Confirm with")
+    unconfirmed = site.wukong(*recovery.arguments())
+    recovery.check_failure(unconfirmed, "The newest entry", "Settings: saved", "backups stay in", "Confirm with")
 
     done = succeed(recovery.restore())
     assert read_tree(recovery.repository) == before

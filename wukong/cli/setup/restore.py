@@ -85,6 +85,8 @@ def restore_site(
     lines = [restore_plan, _describe_settings(found, given_config), *lacking, ""]
     lines += [change.difference for change in (*directories.changes, *units.changes) if change.difference]
     typer.echo(printable_lines("\n".join(lines).expandtabs(4)), err=as_json)
+    if found.snapshot and not yes:
+        warn(f"the fetched backups stay in {base.locate(backups)}, even if you don't continue")
     directories.confirm_unusual_directories(can_ask=is_interactive() and not yes and not as_json)
     if not yes:
         confirm(f"Restore this backup into {data.data_dir}?", as_json=as_json)
