@@ -131,6 +131,7 @@ async def test_clients_of_every_listener_exchange_messages(env: Environment) -> 
     assert gateway.counters.out_messages == 6
     metrics: dict[str, Any] = {metric.name: metric.read() for metric in gateway_metrics(gateway)}
     assert metrics["wukong_connections"] == 3
+    assert metrics["wukong_logins_refused"] == {("2",): 0}
     infos = await gateway.session_infos([*numbers, 1 + 99 * SESSION_NUMBER_STEP])
     assert [info and (info.in_messages, info.out_messages) for info in infos] == [(1, 2)] * 3 + [None]
     gateway.end_session(numbers[0], reason=12, text="go", close_after_ms=0)

@@ -1,6 +1,7 @@
 """Prometheus metrics of client connections."""
 
 from wukong.gateway.pool.pool import GatewayPool
+from wukong.protocol.reasons import ReasonCode
 from wukong.util import process
 from wukong.util.metrics import MetricSpec, counter, gauge, with_single_label
 
@@ -12,7 +13,8 @@ def gateway_metrics(pool: GatewayPool) -> list[MetricSpec]:
         counter(
             "wukong_logins_refused",
             "Rejected logins, by reason code.",
-            lambda: with_single_label(pool.counters.login_refusals),
+            # Prometheus sees no increase in the first value of a series, so an alert would miss the first burst.
+            lambda: with_single_label({ReasonCode.AUTH_FAIL: 0, **pool.counters.login_refusals}),
             "reason",
         ),
         counter(
