@@ -87,7 +87,7 @@ class ServedCertificate:
     def metrics(self) -> Iterator[MetricSpec]:
         yield gauge(
             "wukong_certificate_expiry_timestamp_seconds",
-            "Expiry time of the TLS certificate in use, as a Unix timestamp.",
+            "Expiry time of the TLS certificate of wssAddr, as a Unix timestamp. A proxy's certificate has no sample.",
             lambda: {("wssAddr",): self._served.expires_at_s} if self._served is not None else {},
             "key",
         )

@@ -45,7 +45,7 @@ def find_newest(job_settings: str, backups: Path) -> Found:
     with _open_repository(
         backups,
         "Check the repository's address and password in the job's settings, and that the user wukong can reach it. "
-        "For SFTP, that user needs your saved directory /var/lib/wukong/.ssh",
+        "For S3, also check the AWS_ variables. For SFTP, that user needs your saved directory /var/lib/wukong/.ssh",
     ) as repository:
         snapshots, saved = repository.list_snapshots(), repository.list_settings()
     # The snapshot of a server that has started empty may contain only that server's backups.
