@@ -13,6 +13,7 @@ from wukong.node.snapshots.sender import Send
 from wukong.raft.filter import committed_append
 from wukong.raft.log import FIRST_INDEX, Entry
 from wukong.raft.runtime import Runtime
+from wukong.util.byte_rate import ByteRate
 from wukong.util.tasks import TaskSet, cancel_and_wait, start_background_task
 
 log = logging.getLogger(__name__)
@@ -31,7 +32,7 @@ class EntrySender:
         self._reader = reader
         self._runtime = runtime
         self._send = send
-        self._bytes_per_s = bytes_per_s
+        self._rate = ByteRate(bytes_per_s, asyncio.get_running_loop().time)
         self._pulls: dict[tuple[int, int], PullEntries] = {}  # (node, slot) -> its latest request
         self._task: asyncio.Task[None] | None = None
         self.sent_bytes = 0
@@ -56,7 +57,8 @@ class EntrySender:
             if self._send(node, slot, encode(Entries(pull.id, pull.term, entries))):
                 size = _size_bytes(entries)
                 self.sent_bytes += size
-                await asyncio.sleep(size / self._bytes_per_s if self._bytes_per_s else 0)
+                self._rate.add(size)
+                await asyncio.sleep(self._rate.pause_s)
 
 
 @dataclass

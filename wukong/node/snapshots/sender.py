@@ -17,6 +17,7 @@ from wukong.node.snapshots.options import SnapshotOptions, TransferProgress
 from wukong.raft.log import Snapshot
 from wukong.store.interface import Store, StoreView
 from wukong.store.overlay import prefix_end
+from wukong.util.byte_rate import ByteRate
 from wukong.util.clock import Clock
 from wukong.util.metrics import format_bytes
 from wukong.util.tasks import start_background_task
@@ -121,7 +122,7 @@ class SnapshotSender:
         # (slot, node) -> its pull, in the order of arrival
         self._pending_chunks: dict[tuple[int, int], _PendingChunk] = {}
         self._last_id = 0
-        self._next_chunk_at = 0.0  # when the rate limit allows the next chunk
+        self._rate = ByteRate(options.bytes_per_s, clock.monotonic)
         self._serving_task: asyncio.Task[None] | None = None
         self._watching_task: asyncio.Task[None] | None = None
         self.wait_for_excess: Callable[[], Awaitable[int]] = asyncio.Future
@@ -360,7 +361,7 @@ class SnapshotSender:
 
         It reads one slice per iteration of the event loop. Ends when no pull is waiting, or by `stop`."""
         while self._pending_chunks:
-            await asyncio.sleep(max(0.0, self._next_chunk_at - self._clock.monotonic()))
+            await asyncio.sleep(self._rate.pause_s)
             if not self._pending_chunks:
                 return
             (slot, node), chunk = next(iter(self._pending_chunks.items()))
@@ -408,8 +409,7 @@ class SnapshotSender:
             follower.last_pulled = chunk.after
             follower.rows += len(rows)
             follower.bytes += size
-        if self._options.bytes_per_s:
-            self._next_chunk_at = max(self._next_chunk_at, now) + size / self._options.bytes_per_s
+        self._rate.add(size)
 
     def _send_message(self, node: int, slot: int, message: Message) -> bool:
         return self._send(node, slot, encode(message))
