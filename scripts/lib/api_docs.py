@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 from unittest.mock import MagicMock
 
-from wukong.api.admin.backup import BackupRoutes
+from wukong.api.admin.backup_routes import BackupRoutes
 from wukong.api.admin.cluster import ClusterAdmin
 from wukong.api.docs.openapi import build_document, operations
 from wukong.api.docs.page import read_page_files

@@ -63,10 +63,11 @@ def _check_position(position: tuple[int, int] | None, path: Path, part: SlotPart
 
 
 class SlotReplay:
-    """Rebuilds a slot in a store that has none of its rows yet. Blocks, and raises DataError or OSError.
+    """Rebuilds a slot in a store. Blocks, and raises DataError or OSError.
 
     The constructor loads the source's rows. `run` applies all its entries, and `packs` leaves that to the caller.
     progress: gets the bytes read since its previous call. include_key: decides by key whether a row is loaded.
+    has_rows: the store already has the source's rows.
     """
 
     def __init__(
@@ -75,13 +76,15 @@ class SlotReplay:
         source: SlotSource,
         progress: Callable[[int], None],
         include_key: Callable[[bytes], bool] = lambda key: True,
+        *,
+        has_rows: bool = False,
     ) -> None:
         self._overlay = overlay
         self._source = source
         self._progress = progress
         path, part = source.rows
         prefix = slot_prefix(part.slot, 0)
-        for rows in read_part(path, part):
+        for rows in () if has_rows else read_part(path, part):
             for at in range(0, len(rows), _BATCH_ROWS):
                 batch = rows[at : at + _BATCH_ROWS]
                 overlay.store.write({prefix + key: value for key, value in batch if include_key(key)})

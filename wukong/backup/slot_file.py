@@ -10,18 +10,20 @@ changed, missing, repeated or exchanged, and whether the file was truncated. Num
 
 import os
 import struct
-import zlib
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import cache
 from hashlib import blake2b
 from pathlib import Path
-from typing import BinaryIO, Final, NamedTuple
+from typing import BinaryIO, Final, NamedTuple, TypeVar
 
 from wukong.backup.access import describe_access_fix, open_regular_file
-from wukong.backup.framing import FRAME_LIMIT_BYTES, Pair, decode_pairs
+from wukong.backup.fast_zlib import zlib
+from wukong.backup.framing import FRAME_LIMIT_BYTES, Pair, count_pairs, decode_pairs
 from wukong.errors import DataError
 from wukong.util.process import sync_file
+
+T = TypeVar("T")
 
 VERSION: Final = 1
 ROWS: Final = 1
@@ -121,6 +123,23 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
     expected: entry of the manifest. Raises DataError with the file, the offset and advice; a truncated file raises it
     at its end.
     """
+    return _read_chunks(path, slot, kind, expected, _decode_chunk)
+
+
+def check_slot(path: Path, slot: int, kind: int, expected: FileSummary) -> Iterator[int]:
+    """Make the checks of `read_slot` without decoding the pairs. Yields the uncompressed size of each chunk."""
+    return _read_chunks(path, slot, kind, expected, lambda raw: (count_pairs(raw)[0], len(raw)))
+
+
+def _decode_chunk(raw: bytes) -> tuple[int, list[Pair]]:
+    pairs = decode_pairs(raw)
+    return len(pairs), pairs
+
+
+def _read_chunks(
+    path: Path, slot: int, kind: int, expected: FileSummary | None, decode: Callable[[bytes], tuple[int, T]]
+) -> Iterator[T]:
+    """decode: returns the number of pairs in a chunk, and what to yield for it."""
     file = open_backup_file(path)
     offset = 0
     file_digest = blake2b(digest_size=32)
@@ -169,11 +188,11 @@ def read_slot(path: Path, slot: int, kind: int, expected: FileSummary | None = N
                 break
             try:
                 raw = zlib.decompress(stored) if codec == _ZLIB else stored
-                found = decode_pairs(raw)
+                count, found = decode(raw)
             except (zlib.error, DataError) as error:
                 raise fail(part_offset, f"a data block cannot be read: {error}") from error
-            if (len(raw), len(found)) != (raw_bytes, pairs):
-                raise fail(part_offset, f"a data block has {len(found)} rows instead of {pairs}")
+            if (len(raw), count) != (raw_bytes, pairs):
+                raise fail(part_offset, f"a data block has {count} rows instead of {pairs}")
             total_pairs += pairs
             total_bytes += raw_bytes
             yield found

@@ -206,7 +206,8 @@ class WukongConfig:
     """Minimum interval between two background passes that apply [retention
     policies](retention.md#when-policies-are-applied). The interval is longer on large sites."""
     snapshot_bytes_per_second: int = declare_key("snapshotBytesPerSecond", values.size(64 * KIB, GIB), 32 * MIB)
-    """Maximum rate at which a node sends data to new nodes and to backups, per second."""
+    """Maximum rate at which a node sends data to other nodes, to backups and to `wukong cluster copy-data`, per second.
+    Unless you set it, backups and `copy-data` get 100 MiB."""
     log_retained_bytes: int = declare_key("logRetainedBytes", values.size(KIB, GIB), limits.DEFAULT_LOG_RETAINED_BYTES)
     """How much of each slot's log is kept in memory so that an unreachable node can catch up later. The default is
     smaller if there are more than 16 slots."""

@@ -23,11 +23,13 @@ class ViewSpace:
         """List the files that a view which is opened now can keep. Raises OSError."""
         self._files_at_start = set(await asyncio.to_thread(os.listdir, self._store.path))
 
-    async def excess_bytes(self) -> int:
-        """The space that closing the view would free, if the node needs that space; otherwise 0. Raises OSError."""
+    async def excess_bytes(self, checkpoint: Path | None = None) -> int:
+        """The space that closing the view would free, if the node needs that space; otherwise 0. Raises OSError.
+
+        checkpoint: a folder of hard links that is deleted together with the view."""
         if not self._disk.is_low:
             return 0
-        kept_bytes = await asyncio.to_thread(self._measure_kept_bytes)
+        kept_bytes = await asyncio.to_thread(self._measure_kept_bytes, checkpoint)
         # A view that keeps little is not why the disk is low, and may be the operator's way to save the data.
         return kept_bytes if kept_bytes > max(self._disk.available_bytes, self._disk.reserve_bytes // 2) else 0
 
@@ -41,9 +43,13 @@ class ViewSpace:
                     return excess_bytes
             await asyncio.sleep(POLL_INTERVAL_S)
 
-    def _measure_kept_bytes(self) -> int:
+    def _measure_kept_bytes(self, checkpoint: Path | None) -> int:
         kept_bytes = 0
         for name in self._store.unused_files() & self._files_at_start:
             with suppress(FileNotFoundError):
                 kept_bytes += Path(self._store.path, name).stat().st_size
+        for path in checkpoint.rglob("*") if checkpoint else ():
+            # A file that also has a name outside the checkpoint is still in use, or was counted above.
+            if path.is_file() and (status := path.stat()).st_nlink == 1:
+                kept_bytes += status.st_size
         return kept_bytes

@@ -17,7 +17,7 @@ RESUME_FACTOR = 2
 _MIN_WRITE_BUFFER_BYTES = 256 * KIB
 _BUFFERS_PER_DISK = 512
 _BUFFERS_PER_RESERVE = 24
-"""Space for one compaction and the data that waits to be written, see rocks.py."""
+"""Space for one compaction and the data that waits to be written, see rocks_options.py."""
 _MIN_RESERVE_BYTES = 20 * MIB
 """Proposals that are in flight when the disk becomes full still arrive. They take several MiB on a disk of any size."""
 _MIN_RESERVE_SHARE = 0.25

@@ -13,7 +13,8 @@ from tests.support.routes import RECORDED_OPERATIONS
 from tests.support.stack import NODE_ID, START_MS, FakeClock, Stack
 from wukong.api.access.audit_log import ENTRIES_LIMIT_COUNT, RECORDED_FIELDS, AuditLog
 from wukong.api.access.auth import OperatorTokens
-from wukong.api.admin.backup import BackupRoutes, Backups
+from wukong.api.admin.backup import Backups
+from wukong.api.admin.backup_routes import BackupRoutes
 from wukong.api.http.route import routes_of
 from wukong.api.options import ApiOptions
 from wukong.api.users import revocations

@@ -15,6 +15,7 @@ from wukong.backup.manifest import Backup, Manifest, backup_chain, list_backups,
 from wukong.channel.schema.ids import ChannelId
 from wukong.cli.backup import download, job
 from wukong.cli.backup.download import BackupDownload
+from wukong.cli.common import frames as frame_reading
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.client.errors import ApiRefused, ApiUnavailable
 from wukong.constants import GROUP
@@ -73,7 +74,7 @@ class Server:
 
 @pytest.fixture
 async def server(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Server]:
-    monkeypatch.setattr(download, "RETRY_DELAYS_S", (0.0, 0.0, 0.0))
+    monkeypatch.setattr(frame_reading, "RETRY_DELAYS_S", (0.0, 0.0, 0.0))
     stack = await Stack(slot_count=3).start()
     await stack.use_cases.members.put_members(CHAT, ["alice"])
     server = Server(stack)
@@ -145,7 +146,7 @@ async def test_any_number_of_interruptions_is_survived_while_frames_arrive(serve
     await server.send(100)
     server.harm = first_frame
     server.check(await server.take(tmp_path))
-    assert server.answers > server.stack.node.slot_count * (1 + len(download.RETRY_DELAYS_S))
+    assert server.answers > server.stack.node.slot_count * (1 + len(frame_reading.RETRY_DELAYS_S))
 
 
 async def test_the_reason_of_a_cancellation_reaches_the_client(server: Server, tmp_path: Path) -> None:
