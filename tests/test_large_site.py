@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from benchmarks.large_site.disk import PAGE_BYTES, UNLIMITED, Counts, Disk, Mode, compile_library
+from benchmarks.large_site.tasks import plan_sequences
 from tests.support.server import ROOT
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux" or not shutil.which("cc"), reason="needs Linux and cc")
@@ -43,6 +44,16 @@ def first_figure(output: str, row: str) -> float:
     return float(found[1].replace(",", ""))
 
 
+def table_of(output: str, task: str) -> str:
+    (table,) = (each for each in output.split("\n\n") if each.startswith(task))
+    return table
+
+
+def test_a_copy_gets_fresh_nodes_only_after_a_join() -> None:
+    assert plan_sequences({"verify", "copy"}) == [["index", "erase", "purge", "backup", "verify", "copy"]]
+    assert plan_sequences({"join", "copy"}) == [["erase", "purge", "join"], ["index", "erase", "purge", "copy"]]
+
+
 @pytest.mark.slow
 def test_the_disk_counts_each_missing_page_for_the_thread_that_reads_it(tmp_path: Path) -> None:
     (table := tmp_path / "000001.sst").write_bytes(bytes(4 * PAGE_BYTES))
@@ -69,6 +80,14 @@ def test_every_command_runs_on_a_tiny_site_and_leaves_no_copy(tmp_path: Path) ->
     assert first_figure(reads, "first_start") > 0
     assert "for one first_start" in reads
 
-    maintenance = run_benchmark("maintenance", site, "--only erase,restart")
-    assert first_figure(maintenance, "restart") > 0
+    maintenance = run_benchmark("maintenance", site, "--only restart,copy")
+    assert first_figure(table_of(maintenance, "restart"), "seconds") > 0
+    assert first_figure(table_of(maintenance, "copy"), "the new node's store, MB") > 10
+
+    options = "--only verify --against HEAD --rounds 1 --slow-disk --latency-ms 0"
+    verify = table_of(run_benchmark("maintenance", site, options), "verify")
+    assert re.search(r"^seconds .* to ", verify, re.MULTILINE)
+    assert first_figure(verify, "bystander's messages in all rounds") > 0
+    assert first_figure(verify, "peak memory of others, MiB") > 0
+    assert first_figure(verify, "new terms in all rounds") == 0
     assert list(tmp_path.iterdir()) == [site]

@@ -23,6 +23,7 @@ from benchmarks.large_site.client import Rejected
 from benchmarks.large_site.fill import OLD_SHARE
 from benchmarks.large_site.folder import Site, make_site
 from benchmarks.large_site.shape import Shape
+from benchmarks.large_site.tasks import TASKS
 
 MAKE = """Generate a site in a new folder.
 
@@ -43,12 +44,13 @@ READS = """Count the reads from disk that each operation causes when it runs alo
 
     python -m benchmarks.large_site reads /var/tmp/site --only start,history --trace
 """
-MAINTENANCE = """Measure the time and peak memory of an operator's tasks, on the real disk.
+MAINTENANCE = """Measure the time and peak memory of an operator's tasks, and how long they make a bystander wait.
 
-The tasks run one after the other on one node. "Other" is the memory of the `wukong` command, or of the node that joins.
-A task's prerequisite runs too, such as the backup for a restore. The disk needs about three times the site's size.
+The tasks run one after the other on the first node. A task's prerequisites run too, such as the backup for a restore.
+"Others" are the `wukong` command and the new node. The disk needs about three times the site's size. --cache,
+--latency-ms and --iops apply only with --slow-disk. For example:
 
-    python -m benchmarks.large_site maintenance /var/tmp/site --only purge,restore
+    python -m benchmarks.large_site maintenance /var/tmp/site --only restore,join --against c2842566
 """
 CACHE = """what is in memory. cold (default): caches with a twentieth of the store's size. lists: also the rows of chats
 and the newest files, as on a site whose users come daily. all: everything"""
@@ -79,17 +81,18 @@ def add_only_option(parser: argparse.ArgumentParser, known: Collection[str]) -> 
     parser.add_argument("--only", type=parse, default=list(known), help=f"separated by commas: {', '.join(known)}")
 
 
-def add_workers_option(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--workers", type=int, choices=range(33), default=0, metavar="N", help="of each node (0)")
-
-
-def add_slow_disk_options(parser: argparse.ArgumentParser) -> None:
+def add_site_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--against", metavar="COMMIT", help="also run the commit that has made the site, in turns")
     parser.add_argument("--cache", choices=("cold", "lists", "all"), default="cold", help=CACHE)
     parser.add_argument("--latency-ms", type=non_negative_float, default=1.0, help="of each read and sync (1)")
     parser.add_argument("--iops", type=positive_int, default=3_000, help="the disk's requests per second (3000)")
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=1, help="each has a disk of its own (1)")
-    add_workers_option(parser)
+    parser.add_argument("--workers", type=int, choices=range(33), default=0, metavar="N", help="of each node (0)")
+
+
+def add_slow_site_options(parser: argparse.ArgumentParser) -> None:
+    add_site_options(parser)
+    parser.set_defaults(slow_disk=True)
     parser.add_argument("--trace", action="store_true", help="name the code that reads, which costs some CPU time")
     parser.add_argument("--seed", type=int, default=1, help="for the choice of users and operations (1)")
 
@@ -113,7 +116,7 @@ def build_parser() -> argparse.ArgumentParser:
     command.add_argument("--commit", help="an earlier commit whose code writes the data, for --against")
 
     command = add_command("day", DAY, day.run)
-    add_slow_disk_options(command)
+    add_slow_site_options(command)
     daily_help = "daily users (100000); several numbers, separated by commas, run one after the other on the same nodes"
     command.add_argument("--daily", type=positive_ints, default=[100_000], help=daily_help)
     command.add_argument("--seconds", type=positive_int, default=15, help="for each number of daily users (15)")
@@ -121,12 +124,14 @@ def build_parser() -> argparse.ArgumentParser:
     command.add_argument("--beside", choices=("erase", "retention"), help="keep this task running meanwhile")
 
     command = add_command("reads", READS, reads.run)
-    add_slow_disk_options(command)
+    add_slow_site_options(command)
     add_only_option(command, OPERATIONS)
 
     command = add_command("maintenance", MAINTENANCE, maintenance.run)
-    add_workers_option(command)
-    add_only_option(command, maintenance.TASKS)
+    add_site_options(command)
+    command.add_argument("--slow-disk", action="store_true", help="use simulated disks instead of the real disk")
+    command.add_argument("--rounds", type=positive_int, help="each starts new nodes (1, or 3 with --against)")
+    add_only_option(command, TASKS)
     return parser
 
 

@@ -64,6 +64,10 @@ class Client:
         while cursor := json.loads(await self.post_as_operator(path, cursor=cursor, **body))["cursor"]:
             pass
 
+    async def sum_terms(self) -> int:
+        """The sum of all slots' Raft terms, which rises with each election and each transfer of leadership."""
+        return sum(slot["term"] for slot in json.loads(await self.get_as_operator("/cluster/status"))["slots"])
+
     async def set_token(self, uid: str, device_flag: int) -> None:
         await self.post("/user/token", uid=uid, token=token_of(uid), device_flag=device_flag, device_level=LEVEL_MASTER)
 

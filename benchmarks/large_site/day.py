@@ -3,7 +3,6 @@
 import argparse
 import asyncio
 import itertools
-import json
 import os
 import random
 import sys
@@ -70,10 +69,6 @@ async def start_operations(site: SlowSite, timings: Timings, daily_users: int, s
     await asyncio.sleep(end - time.monotonic())
 
 
-async def sum_terms(client: Client) -> int:
-    return sum(slot["term"] for slot in json.loads(await client.get_as_operator("/cluster/status"))["slots"])
-
-
 async def maintain(client: Client, task: str | None) -> None:
     """Keep the task of --beside running. Nothing is deleted, so that all operations still find their messages."""
     if task == "erase":
@@ -86,7 +81,7 @@ async def maintain(client: Client, task: str | None) -> None:
 async def measure_phase(site: SlowSite, bystander: RawConnection, daily_users: int, seconds: float, seed: str) -> Phase:
     node, disk = site.client.first_node, site.disks[0]
     lead_in, timings = Timings(), Timings()
-    terms_before = await sum_terms(site.client)
+    terms_before = await site.client.sum_terms()
     await start_operations(site, lead_in, daily_users, _LEAD_IN_S, f"{seed} lead-in")
 
     meter = CpuMeter(Nodes([node.url], [node.config.tcp_port], [node.process.pid]))
@@ -103,7 +98,7 @@ async def measure_phase(site: SlowSite, bystander: RawConnection, daily_users: i
         figures[f"{label}, p99, ms"] = timings.percentile_ms(name, 99)
     figures["CPU, % of a core"] = 100 * sum(cpu.threads_s) / seconds
     figures["  of the main thread"] = 100 * cpu.cores_s[0] / seconds
-    return Phase(figures, timings.failures, await sum_terms(site.client) - terms_before, trace)
+    return Phase(figures, timings.failures, await site.client.sum_terms() - terms_before, trace)
 
 
 async def measure_round(options: argparse.Namespace, site: SlowSite) -> list[Phase]:

@@ -1,220 +1,171 @@
-"""Time and peak memory of an operator's tasks on a large site. They run on the machine's real disk."""
+"""Measures the time and peak memory of an operator's tasks on a large site, and how long they make a user wait."""
 
 import argparse
 import asyncio
-import json
-import math
-import re
-import shutil
-import statistics
+import os
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterable
+from collections import Counter
+from collections.abc import Iterable, Sequence
 from contextlib import AsyncExitStack, closing, suppress
-from pathlib import Path
+from typing import NamedTuple
 
 import psutil
 import uvloop
 
-from benchmarks.large_site.client import Client, Rejected
-from benchmarks.large_site.folder import DATA, STORE, Site, work_folder
-from benchmarks.large_site.nodes import Node, create_nodes, running
-from benchmarks.large_site.shape import uid_of, word_of
-from benchmarks.large_site.timings import BYSTANDER, Timings, in_background, log_in_bystander, send_as_bystander
-from benchmarks.servers import ROOT, SERVE, Server, stop, write_joining_config
-from wukong.constants import GROUP, PERSON
+from benchmarks.figures import format_figures, format_names, medians, ratios
+from benchmarks.large_site.client import Client
+from benchmarks.large_site.folder import Site, work_folder
+from benchmarks.large_site.nodes import create_nodes, running
+from benchmarks.large_site.slow_site import SlowDisks, describe
+from benchmarks.large_site.tasks import TASKS, Cluster, Tasks, has_copy_data, plan_sequences
+from benchmarks.large_site.timings import (
+    BYSTANDER,
+    Timings,
+    in_background,
+    log_in_bystander,
+    percentile,
+    send_as_bystander,
+)
+from benchmarks.servers import Server, compared_servers, stop
+from benchmarks.settling import wait_for_wukong
 from wukong.limits import MIB
 
-_SERVER = Server("this", SERVE, ROOT)
-_CONFIG = "wukong: {{stopDelay: off, workers: {workers}}}\n"
-_IDLE_S = 3.0
-_POLL_S = 0.25
-_LONGEST_WAIT_S = 4 * 3_600.0
-_SEARCHES_COUNT = 200
+_CONFIG = "wukong: {{stopDelay: off, workers: {workers}{cache}}}\n"
+_SAMPLE_INTERVAL_S = 0.1
+_LABEL_WIDTH = 34
 
 
-def private_mib(pids: Iterable[int]) -> float:
-    """The private memory of these processes and their children together."""
-    size_bytes = 0
+class Outcome(NamedTuple):
+    """The measurements of one task, for one server in one round."""
+
+    figures: dict[str, float]
+    new_terms: dict[str, int]
+    sendacks_ms: list[float]
+    failures: Counter[str]
+
+
+def with_descendants(pids: Iterable[int]) -> list[psutil.Process]:
+    processes = []
     for pid in pids:
         with suppress(psutil.NoSuchProcess):
-            for process in (parent := psutil.Process(pid), *parent.children()):
-                memory = process.memory_info()
-                size_bytes += memory.rss - memory.shared
+            processes += [parent := psutil.Process(pid), *parent.children(recursive=True)]
+    return processes
+
+
+def private_mib(processes: Iterable[psutil.Process]) -> float:
+    size_bytes = 0
+    for process in processes:
+        with suppress(psutil.NoSuchProcess):
+            memory = process.memory_info()
+            size_bytes += memory.rss - memory.shared
     return size_bytes / MIB
 
 
-def folder_bytes(folder: Path) -> int:
-    size_bytes = 0
-    for path in folder.iterdir():
-        with suppress(FileNotFoundError):
-            size_bytes += path.stat().st_size
-    return size_bytes
-
-
-class Tasks:
-    """The tasks on one node. Each can return a remark for its row of the table.
-
-    cleanup: for what must happen after the measurement."""
-
-    def __init__(self, client: Client, cleanup: AsyncExitStack) -> None:
-        self._client, self._node, self._cleanup = client, client.first_node, cleanup
-        self._backups = str(self._node.home / "backups")
-        self.other_pids: list[int] = []
-        """The command or the new node of the present task."""
-
-    async def stay_idle(self) -> None:
-        await asyncio.sleep(_IDLE_S)
-
-    async def build_index(self) -> str:
-        """The first search starts the build."""
-        return await self._wait_for_index(time.monotonic())
-
-    async def search(self) -> str:
-        durations_ms = []
-        for number in range(_SEARCHES_COUNT):
-            started = time.monotonic()
-            await self._client.get_as_operator("/message/search", text=word_of(number % 3), uid=uid_of(100 + number))
-            durations_ms.append(1e3 * (time.monotonic() - started))
-        return f"median of {_SEARCHES_COUNT} searches: {statistics.median(durations_ms):.1f} ms"
-
-    async def erase(self) -> None:
-        await self._client.post_until_done("/user/erase", uid=uid_of(77))
-
-    async def purge(self) -> None:
-        await self._run_command("purge", "--yes")
-
-    async def run_retention(self) -> None:
-        """The site's messages cover a year, so none is due."""
-        for channel_type in (PERSON, GROUP):
-            await self._client.post_as_operator("/retention/default/set", channel_type=channel_type, days=400)
-        await self._client.post_until_done("/retention/run")
-
-    async def restart(self) -> str:
-        """Start the stopped node. If there is a search index, this lasts until the end of its scan."""
-        started = time.monotonic()
-        self._node.start()
-        await asyncio.to_thread(self._node.wait_until_healthy)
-        remark = f"healthy after {time.monotonic() - started:.1f} s"
-        if (self._node.root_dir / DATA / "search").exists():
-            remark += f", {await self._wait_for_index(started, uid=uid_of(5))}"
-        return remark
-
-    async def back_up(self) -> None:
-        await self._run_command("backup", self._backups)
-
-    async def restore(self) -> None:
-        await self._run_command("restore", self._backups, "--data-dir", str(restored := self._node.home / "restored"))
-        self._cleanup.callback(shutil.rmtree, restored)
-
-    async def join(self) -> str:
-        config = write_joining_config(self._node.config, f"tokenAuthOn: true\n{_CONFIG.format(workers=0)}")
-        new_node = Node(_SERVER, config)
-        new_node.start()
-        self.other_pids.append(new_node.process.pid)
-        # Not earlier, because the bystander's messages need both nodes from now on.
-        self._cleanup.callback(stop, new_node.process)
-        await asyncio.to_thread(new_node.wait_until_healthy, _LONGEST_WAIT_S)
-        return f"the new node's store has {folder_bytes(new_node.root_dir / STORE) / 1e6:,.0f} MB"
-
-    async def _wait_for_index(self, started: float, **query: str) -> str:
-        """Wait until a search for the most common word has a result, and then until the index is complete."""
-        async with asyncio.timeout(_LONGEST_WAIT_S):
-            while not await self._has_result(query):  # noqa: ASYNC110 - the server announces nothing
-                await asyncio.sleep(_POLL_S)
-            first_result_s = time.monotonic() - started
-            while not await self._is_index_complete():  # noqa: ASYNC110
-                await asyncio.sleep(_POLL_S)
-        return f"first result after {first_result_s:.1f} s, complete after {time.monotonic() - started:.1f} s"
-
-    async def _has_result(self, query: dict[str, str]) -> bool:
-        try:
-            found = await self._client.get_as_operator("/message/search", text=word_of(0), **query)
-        except Rejected as error:
-            if error.status != 503:
-                raise
-            return False
-        return bool(json.loads(found)["messages"])
-
-    async def _is_index_complete(self) -> bool:
-        found = re.search(rb"\nwukong_search_complete_ratio (\S+)", await self._client.get_as_operator("/metrics"))
-        return found is not None and float(found[1]) == 1
-
-    async def _run_command(self, *words: str) -> None:
-        command = [sys.executable, "-m", "wukong", *words, "--api", self._node.url]
-        command += [f"--token={self._node.read_operator_token()}"]
-        process = await asyncio.create_subprocess_exec(
-            *command, cwd=ROOT, stdout=asyncio.subprocess.PIPE, stderr=asyncio.subprocess.STDOUT
-        )
-        self.other_pids.append(process.pid)
-        output, _ = await process.communicate()
-        if process.returncode:
-            raise SystemExit(f"wukong {words[0]} failed:\n{output.decode()[-2000:]}")
-
-
-# The join is last, because it leaves a cluster with a missing node.
-TASKS: dict[str, Callable[[Tasks], Awaitable[str | None]]] = {
-    "idle": Tasks.stay_idle,
-    "index": Tasks.build_index,
-    "search": Tasks.search,
-    "erase": Tasks.erase,
-    "purge": Tasks.purge,
-    "retention": Tasks.run_retention,
-    "restart": Tasks.restart,
-    "backup": Tasks.back_up,
-    "restore": Tasks.restore,
-    "join": Tasks.join,
-}
-# A site's rows were never in the Raft log. A new node only gets them in snapshots, after a purge has trimmed the log.
-_PREREQUISITES = {"search": ["index"], "purge": ["erase"], "restore": ["backup"], "join": ["erase", "purge"]}
-
-
-async def measure(client: Client, name: str) -> None:
-    """Run one task, and print its row."""
-    cleanup = AsyncExitStack()
-    tasks, timings = Tasks(client, cleanup), Timings()
+async def measure_task(cluster: Cluster, client: Client, name: str) -> Outcome:
+    node, cleanup = client.first_node, AsyncExitStack()
+    tasks, timings = Tasks(cluster, client, cleanup), Timings()
     node_mib = other_mib = 0.0
 
     async def watch_memory() -> None:
         nonlocal node_mib, other_mib
         while True:
-            await asyncio.sleep(_POLL_S)
-            node_mib = max(node_mib, private_mib([client.first_node.process.pid]))
-            other_mib = max(other_mib, private_mib(tasks.other_pids))
+            # Listed before the pause, because a child that has just been forked reports its parent's memory.
+            of_node, others = with_descendants([node.process.pid]), with_descendants(tasks.other_pids)
+            await asyncio.sleep(_SAMPLE_INTERVAL_S)
+            node_mib, other_mib = max(node_mib, private_mib(of_node)), max(other_mib, private_mib(others))
 
-    print(f"{name:10}", end="", flush=True)
+    if len(cluster.nodes) > 1:
+        # A cluster balances its leaders after a start or a restart, which would count as new terms.
+        await asyncio.to_thread(wait_for_wukong, [each.url for each in cluster.nodes])
+    terms_before = await client.sum_terms()
     async with cleanup, AsyncExitStack() as stack:
         if name == "restart":
-            await asyncio.to_thread(stop, client.first_node.process)
+            await asyncio.to_thread(stop, node.process)
         else:
             bystander = stack.enter_context(closing(await log_in_bystander(client)))
             stack.push_async_callback(timings.finish)
             await stack.enter_async_context(in_background(send_as_bystander(client, bystander, timings)))
+        node_mib = mib_before = private_mib(with_descendants([node.process.pid]))
         await stack.enter_async_context(in_background(watch_memory()))
         started = time.monotonic()
-        remark = await TASKS[name](tasks)
-        seconds = time.monotonic() - started
-    node_mib = max(node_mib, private_mib([client.first_node.process.pid]))
-    sendacks_ms = [timings.percentile_ms(BYSTANDER, percent) for percent in (50, 99)]
-    figures = [seconds, node_mib, other_mib or math.nan, *sendacks_ms]
-    cells = "".join(f"{'':12}" if math.isnan(figure) else f"{figure:12,.1f}" for figure in figures)
-    print(f"{cells}  {remark or ''}".rstrip(), flush=True)
-    for error, count in timings.failures.items():
-        print(f"  {count} times {error}")
+        await TASKS[name](tasks)
+        figures = {"seconds": time.monotonic() - started, **tasks.figures}
+        new_terms = {"new terms in all rounds": await client.sum_terms() - terms_before, **tasks.new_terms}
+    figures["peak memory of the node, MiB"] = node_mib
+    figures["  more than before the task"] = node_mib - mib_before
+    if tasks.other_pids:
+        figures["peak memory of others, MiB"] = other_mib
+    return Outcome(figures, new_terms, timings.durations_ms[BYSTANDER], timings.failures)
 
 
-async def measure_all(nodes: list[Node], names: list[str]) -> None:
-    async with Client(nodes) as client:
+async def measure_tasks(cluster: Cluster, names: list[str]) -> dict[str, Outcome]:
+    outcomes = {}
+    async with Client(cluster.nodes) as client:
         for name in names:
-            await measure(client, name)
+            outcomes[name] = await measure_task(cluster, client, name)
+            figures = "; ".join(f"{label.strip()}: {value:,.1f}" for label, value in outcomes[name].figures.items())
+            print(f"  {name:10}{figures}", file=sys.stderr)
+    return outcomes
+
+
+def run_sequence(site: Site, server: Server, options: argparse.Namespace, names: list[str]) -> dict[str, Outcome]:
+    """Start nodes on new copies of the site, and measure these tasks."""
+    with work_folder(site.path) as work:
+        disks = SlowDisks(site, options, work) if options.slow_disk else None
+        cache = f", storeCacheBytes: {disks.store_cache_bytes}" if disks else ""
+        config = _CONFIG.format(workers=options.workers, cache=cache)
+        nodes = create_nodes(site, server, work, options.nodes, config)
+        cluster = Cluster(server, nodes, config, disks, can_copy_data="copy" in names and has_copy_data(server))
+        for node in nodes:
+            node.environ = cluster.create_disk(node.home)
+        with running(nodes, options.workers):
+            return uvloop.run(measure_tasks(cluster, names))
+
+
+def show_counts(label: str, counts: Iterable[int]) -> None:
+    print(f"{label:{_LABEL_WIDTH}}{''.join(f'{count:12,}' for count in counts)}")
+
+
+def show(name: str, servers: list[Server], rounds: list[list[Outcome]]) -> None:
+    """Print the table for one task. rounds: each has an outcome for every server."""
+    is_comparison = len(servers) == 2
+    names = format_names([server.name for server in servers])
+    print(f"\n{name:{_LABEL_WIDTH}}{names}{'   of the rounds' if is_comparison else ''}")
+    for label in rounds[0][0].figures:
+        values = [[each.figures.get(label, 0.0) for each in outcomes] for outcomes in rounds]
+        row = f"{label:{_LABEL_WIDTH}}{format_figures(medians(values), 1)}"
+        if is_comparison and (found := ratios(values)):
+            row += f"   {found[0]:.2f} to {found[-1]:.2f}"
+        print(row)
+
+    by_server: list[Sequence[Outcome]] = list(zip(*rounds, strict=True))
+    for label in rounds[0][0].new_terms:
+        show_counts(label, [sum(each.new_terms.get(label, 0) for each in outcomes) for outcomes in by_server])
+    sendacks_ms = [[ms for each in outcomes for ms in each.sendacks_ms] for outcomes in by_server]
+    if any(sendacks_ms):
+        show_counts("bystander's messages in all rounds", map(len, sendacks_ms))
+        for label, percent in (("  SENDACK, median, ms", 50), ("  SENDACK, p99, ms", 99)):
+            print(f"{label:{_LABEL_WIDTH}}{format_figures([percentile(each, percent) for each in sendacks_ms], 1)}")
+    for server, outcomes in zip(servers, by_server, strict=True):
+        for error, count in sum((each.failures for each in outcomes), Counter[str]()).items():
+            print(f"  {server.name}: {count} times {error}")
 
 
 def run(site: Site, options: argparse.Namespace) -> None:
-    chosen = {each for name in options.only for each in (name, *_PREREQUISITES.get(name, []))}
-    print(f"{site.shape.users_count:,} users and {site.store_bytes / 1e6:,.0f} MB; {options.workers} workers\n")
-    print(f"{'':22}{'peak memory, MiB':>24}{'bystander SENDACK, ms':>24}")
-    print(f"{'':10}{'seconds':>12}{'node':>12}{'other':>12}{'median':>12}{'p99':>12}", flush=True)
-    with work_folder(site.path) as work:
-        nodes = create_nodes(site, _SERVER, work, 1, _CONFIG.format(workers=options.workers))
-        with running(nodes, options.workers):
-            uvloop.run(measure_all(nodes, [name for name in TASKS if name in chosen]))
+    rounds_count = options.rounds or (3 if options.against else 1)
+    print(f"{describe(site, options)}; medians of {rounds_count} round(s)", flush=True)
+
+    def run_round(number: int, server: Server) -> dict[str, Outcome]:
+        print(f"round {number + 1}, {server.name}; load of the machine: {os.getloadavg()[0]:.1f}", file=sys.stderr)
+        outcomes: dict[str, Outcome] = {}
+        for names in plan_sequences(set(options.only)):
+            # Of a prerequisite that runs twice, the first outcome counts.
+            outcomes = run_sequence(site, server, options, names) | outcomes
+        return outcomes
+
+    with compared_servers(options.against) as servers:
+        rounds = [[run_round(number, server) for server in servers] for number in range(rounds_count)]
+    for name in TASKS:
+        if name in rounds[0][0]:
+            show(name, servers, [[outcomes[name] for outcomes in each] for each in rounds])

@@ -15,6 +15,7 @@ from wukong.channel.schema import row_keys
 from wukong.channel.schema.row_keys import prefix_end
 from wukong.store.rocks import RocksStore
 
+TOKEN_AUTH = "tokenAuthOn: true\n"
 _FORMING_S = 3.0
 """Time for the nodes of a new cluster to record each other, and to agree on the log format."""
 _NODE_RANGES = [
@@ -72,7 +73,7 @@ def running(nodes: list[Node], workers_count: int = 0) -> Iterator[None]:
 
 def create_nodes(site: Site, server: Server, folder: Path, count: int, more_config: str) -> list[Node]:
     """Create stopped nodes in an empty folder. Each has the site's data."""
-    nodes = [Node(server, config) for config in write_configs(folder, count, f"tokenAuthOn: true\n{more_config}")]
+    nodes = [Node(server, config) for config in write_configs(folder, count, TOKEN_AUTH + more_config)]
     if count == 1:
         copy_with_links(site.path / DATA, nodes[0].root_dir / DATA)
         return nodes

@@ -45,10 +45,30 @@ class SlowSite(NamedTuple):
             await self.apps.warm_up(starts_count)
 
 
+class SlowDisks:
+    """Creates the simulated disks that the options describe. folder: for the compiled library."""
+
+    def __init__(self, site: Site, options: argparse.Namespace, folder: Path) -> None:
+        memory_bytes = int(site.store_bytes * _CACHED_SHARE)
+        block_cache_bytes = max(4 * MIB, memory_bytes // 4)
+        self.store_cache_bytes = block_cache_bytes * (1 + options.workers)
+        """The setting storeCacheBytes, which the processes of a node divide among themselves."""
+        self._page_cache_bytes = max(MIB, memory_bytes - block_cache_bytes)
+        self._mode = Mode.ALL_CACHED if options.cache == "all" else Mode.SIMULATING
+        self._speed = Speed(int(options.latency_ms * 1e6), options.iops)
+        self._pins = site.read_pins() if options.cache == "lists" else b""
+        self._library = compile_library(folder)
+
+    def create(self, folder: Path) -> Disk:
+        """Create a disk that keeps its state in this folder."""
+        return Disk(self._library, folder / "disk", self._mode, self._speed, self._page_cache_bytes, self._pins)
+
+
 def describe(site: Site, options: argparse.Namespace) -> str:
+    slow_disk = f"--cache {options.cache}, {options.latency_ms:g} ms and {options.iops:,} IOPS"
     return (
-        f"{site.shape.users_count:,} users and {site.store_bytes / 1e6:,.0f} MB; --cache {options.cache}; "
-        f"{options.nodes} node(s) with {options.workers} workers; {options.latency_ms:g} ms and {options.iops:,} IOPS"
+        f"{site.shape.users_count:,} users and {site.store_bytes / 1e6:,.0f} MB; "
+        f"{options.nodes} node(s) with {options.workers} workers; {slow_disk if options.slow_disk else 'real disk'}"
     )
 
 
@@ -56,17 +76,6 @@ def run_on_slow_disks(
     site: Site, server: Server, options: argparse.Namespace, measure: Callable[[SlowSite], Awaitable[T]]
 ) -> T:
     """Start nodes on new copies of the site, and return what `measure` finds."""
-    memory_bytes = int(site.store_bytes * _CACHED_SHARE)
-    block_cache_bytes = max(4 * MIB, memory_bytes // 4)
-    page_cache_bytes = max(MIB, memory_bytes - block_cache_bytes)
-    mode = Mode.ALL_CACHED if options.cache == "all" else Mode.SIMULATING
-    speed = Speed(int(options.latency_ms * 1e6), options.iops)
-    pins = site.read_pins() if options.cache == "lists" else b""
-
-    def attach_disk(node: Node, library: Path) -> Disk:
-        disk = Disk(library, node.home / "disk", mode, speed, page_cache_bytes, pins)
-        node.environ = disk.environ | (tracing_environ(server, node.home) if options.trace else {})
-        return disk
 
     async def warm_up_and_measure(nodes: list[Node], disks: list[Disk]) -> T:
         async with Client(nodes) as client:
@@ -77,12 +86,13 @@ def run_on_slow_disks(
                     return await measure(slow_site)
 
     with work_folder(site.path) as work, BackEnd() as back_end:
-        library = compile_library(work)
-        # The processes of a node divide the setting among themselves.
-        cache_bytes = block_cache_bytes * (1 + options.workers)
+        slow_disks = SlowDisks(site, options, work)
+        cache_bytes = slow_disks.store_cache_bytes
         config = _CONFIG.format(webhook_url=back_end.url, workers=options.workers, cache_bytes=cache_bytes)
         nodes = create_nodes(site, server, work, options.nodes, config)
-        disks = [attach_disk(node, library) for node in nodes]
+        disks = [slow_disks.create(node.home) for node in nodes]
+        for node, disk in zip(nodes, disks, strict=True):
+            node.environ = disk.environ | (tracing_environ(server, node.home) if options.trace else {})
         with running(nodes, options.workers):
             if options.nodes > 1:
                 # A new cluster moves leaders to balance them, which would count as new terms.

@@ -39,13 +39,19 @@ async def in_background(work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
         task.result()
 
 
+def percentile(values: list[float], percent: int) -> float:
+    """NaN if there are no values."""
+    return sorted(values)[len(values) * percent // 100] if values else math.nan
+
+
 class Timings:
     """Starts operations without waiting for earlier ones, as independent users do, and records their outcomes."""
 
     def __init__(self) -> None:
         self.failures: Counter[str] = Counter()
         """By operation and error."""
-        self._durations_ms: defaultdict[str, list[float]] = defaultdict(list)
+        self.durations_ms: defaultdict[str, list[float]] = defaultdict(list)
+        """By operation."""
         self._running: set[asyncio.Task[None]] = set()
 
     def start(self, name: str, operation: Operation) -> None:
@@ -59,16 +65,14 @@ class Timings:
         except (Rejected, ConnectFailed, LoginRefused, aiohttp.ClientError, TimeoutError) as error:
             self.failures[f"{name}: {str(error) or type(error).__name__}"] += 1
         # Failures count too, or the slowest operations would be missing. After other errors, `finish` raises them.
-        self._durations_ms[name].append(1e3 * (time.monotonic() - started))
+        self.durations_ms[name].append(1e3 * (time.monotonic() - started))
         self._running.discard(asyncio.current_task())
 
     async def finish(self) -> None:
         await asyncio.gather(*self._running)
 
     def percentile_ms(self, name: str, percent: int) -> float:
-        """NaN if the operation has not occurred."""
-        durations_ms = sorted(self._durations_ms[name])
-        return durations_ms[len(durations_ms) * percent // 100] if durations_ms else math.nan
+        return percentile(self.durations_ms[name], percent)
 
 
 async def log_in_bystander(client: Client) -> RawConnection:
