@@ -8,6 +8,7 @@ from unittest.mock import MagicMock
 
 from wukong.api.admin.backup_routes import BackupRoutes
 from wukong.api.admin.cluster import ClusterAdmin
+from wukong.api.admin.data_copy import DataCopyRoutes
 from wukong.api.docs.openapi import build_document, operations
 from wukong.api.docs.page import read_page_files
 from wukong.api.http.route import Operation, declared_routes
@@ -34,7 +35,8 @@ def the_document() -> Schema:
 
 def document_file_text() -> str:
     """The document that a server returns. Unlike the JavaScript client, it includes backups and login links."""
-    more = [operation for routes in (BackupRoutes, LinkRoutes) for _, operation in declared_routes(routes)]
+    omitted = (BackupRoutes, DataCopyRoutes, LinkRoutes)
+    more = [operation for routes in omitted for _, operation in declared_routes(routes)]
     document = build_document([*all_operations(), *more])
     return json.dumps(document, ensure_ascii=False, indent=1) + "\n"
 

@@ -10,7 +10,7 @@ from tests.config.loading import BARE, load, without_file
 from wukong.app.server import Server
 from wukong.app.start_guard import find_refusals, find_reload_refusals, record_site, record_start
 from wukong.errors import ListenError
-from wukong.store.datadir import DataDir, Formation, read_info, write_restored_info
+from wukong.store.datadir import DataDir, Formation, read_info, write_first_info
 
 DATA = Path("wukongdata/data")
 LOCAL = "rootDir: wukongdata\naddr: 127.0.0.1:1\nwsAddr: 127.0.0.1:2\n"
@@ -128,7 +128,7 @@ def test_a_new_or_restored_directory_refuses_a_slip(slip):
     name = slip.partition(":")[0]
     assert name in start(with_file(slip))
     DATA.mkdir(parents=True)
-    write_restored_info(DATA, log_format=1, node_id=1001, slot_count=1, disk=1, formation=Formation(1, ((1001, 1),)))
+    write_first_info(DATA, log_format=1, node_id=1001, slot_count=1, disk=1, formation=Formation(1, ((1001, 1),)))
     assert name in start(with_file(slip))
 
 

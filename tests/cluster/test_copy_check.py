@@ -18,7 +18,7 @@ from wukong.cluster.network import Network
 from wukong.config import load_config
 from wukong.errors import DataError
 from wukong.limits import MAX_NODE_ID
-from wukong.store.datadir import SECOND_CLUSTER_FILE, DataDir, Formation, read_info, write_restored_info
+from wukong.store.datadir import SECOND_CLUSTER_FILE, DataDir, Formation, read_info, write_first_info
 from wukong.util.clock import SystemClock
 
 SECRET, OTHER_SECRET = "s" * 40, "o" * 40
@@ -47,7 +47,7 @@ def restore(folder, disk):
     Path(folder, "wal").mkdir(parents=True)
     Path(folder, "wal", "1.wal").touch()
     formation = Formation(7, ((1, disk),))
-    write_restored_info(Path(folder), log_format=1, node_id=1, slot_count=1, disk=disk, formation=formation)
+    write_first_info(Path(folder), log_format=1, node_id=1, slot_count=1, disk=disk, formation=formation)
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from wukong.store.datadir import (
     Formation,
     running_server_pid,
     translate_disk_errors,
-    write_restored_info,
+    write_first_info,
 )
 
 
@@ -141,7 +141,7 @@ def test_a_restored_directory_belongs_to_its_node_after_node_json_is_written(tmp
     with pytest.raises(DataError, match=r"no node\.json"):
         DataDir(tmp_path, node_id=2, slot_count=4)
     formation = Formation(9, ((2, 7),))
-    write_restored_info(tmp_path, log_format=1, node_id=2, slot_count=4, disk=7, formation=formation)
+    write_first_info(tmp_path, log_format=1, node_id=2, slot_count=4, disk=7, formation=formation)
     opened = DataDir(tmp_path, node_id=2, slot_count=4)
     assert (opened.disk, opened.formation, opened.starts) == (7, formation, 1)
     assert not opened.was_founded_alone, "so it is never stopped as a second cluster"

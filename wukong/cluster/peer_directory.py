@@ -123,9 +123,9 @@ class PeerDirectory:
             self._announce(is_listening=on)
 
     def set_join_request(self, on: bool) -> None:
-        """Set the flag in this node's info that requests to join; cleared for a founder, a member or a node with data.
+        """Set the flag in this node's info that requests to join; cleared for a founder or a member.
 
-        Only a node with an empty disk requests it: a removed node must not come back by itself."""
+        Only a node with an empty disk or a new copy requests it: a removed node must not come back by itself."""
         if self.own_info.join != on:
             self._announce(join=on)
 

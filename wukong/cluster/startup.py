@@ -72,7 +72,7 @@ class ClusterStartup:
         has_data = bool(node.applied()) or any(slot_log.last_index > FIRST_INDEX for slot_log in wal.logs)
         is_founder = (node.node_id, own.disk) in own.members
         self._is_new_cluster = is_founder and not has_data
-        peer_directory.set_join_request(not has_data and not is_founder)
+        peer_directory.set_join_request(network.is_joining_with_data or not (has_data or is_founder))
 
     def start(self) -> None:
         """Start the Raft log, snapshot transfers and the controller, and pass them the messages of other nodes."""
@@ -87,6 +87,8 @@ class ClusterStartup:
 
         On return, this node has applied everything that was acknowledged before its start."""
         wait = self._network.wait_for
+        if self._network.is_joining_with_data:
+            await wait("the cluster has admitted this node", self._network.wait_until_admitted())
         await wait("the log of every slot has a leader and is applied here", self._runtime.ready())
         await wait("a majority confirms the start of this node", self._node.go_live(None))
         await wait(

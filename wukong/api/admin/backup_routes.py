@@ -77,12 +77,12 @@ class BackupRoutes:
     @operator_post("/backup/rows", is_change=False, answers=(bytes,), content_type=FRAMES_CONTENT_TYPE)
     async def rows(self, body: RowsBody, request: web.Request) -> web.StreamResponse:
         """Stream the rows of a slot from the snapshot of a running backup."""
-        return await _stream(request, self._backups.rows(body.id, body.slot, body.after))
+        return await stream_frames(request, self._backups.rows(body.id, body.slot, body.after))
 
     @operator_post("/backup/entries", is_change=False, answers=(bytes,), content_type=FRAMES_CONTENT_TYPE)
     async def entries(self, body: EntriesBody, request: web.Request) -> web.StreamResponse:
         """Stream the entries of a slot's log since the previous backup, for an incremental one."""
-        return await _stream(request, self._backups.entries(body.id, body.slot, body.after))
+        return await stream_frames(request, self._backups.entries(body.id, body.slot, body.after))
 
     @operator_post("/backup/end", is_change=False, coded_errors=(503,))
     async def end(self, body: EndBody) -> Ok:
@@ -108,7 +108,7 @@ class BackupRoutes:
         return OK
 
 
-async def _stream(request: web.Request, frames: AsyncGenerator[bytes]) -> web.StreamResponse:
+async def stream_frames(request: web.Request, frames: AsyncGenerator[bytes]) -> web.StreamResponse:
     """Send frames as a streaming response. A client that misses END_FRAME requests the rest again."""
     response = web.StreamResponse(headers={"Content-Type": FRAMES_CONTENT_TYPE})
     await response.prepare(request)

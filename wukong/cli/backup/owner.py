@@ -53,9 +53,10 @@ def switch_to_owner(directory: Path, needed: Iterable[str] = ()) -> None:
                 tempfile.tempdir = None
 
 
-def give_to_owner(backup: Path) -> None:
-    """If root has written a backup, give it to the owner of its directory."""
-    if os.geteuid() or not (owner := backup.parent.stat()).st_uid:
+def give_to_owner(backup: Path, like: Path | None = None) -> None:
+    """If root has written a backup or another folder, give it to the owner of `like`, by default of its parent."""
+    like = like or backup.parent
+    if os.geteuid() or not (owner := like.stat()).st_uid:
         return
     try:
         # From the inside out and by descriptors, so that the owner cannot redirect root to other files meanwhile.
@@ -68,5 +69,5 @@ def give_to_owner(backup: Path) -> None:
     except OSError as error:
         warn(
             f"cannot change the owner of {backup}: {error.strerror}. It still belongs to root, so the owner of "
-            f"{backup.parent} cannot read it"
+            f"{like} cannot read it"
         )

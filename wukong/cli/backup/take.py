@@ -3,7 +3,7 @@
 import shlex
 import time
 from pathlib import Path
-from typing import Any, Final
+from typing import Any
 
 from rich.filesize import decimal
 
@@ -18,6 +18,7 @@ from wukong.cli.backup.file_report import LOST_IN_STORE, describe_files, warn_of
 from wukong.cli.backup.owner import give_to_owner
 from wukong.cli.backup.shared import DIVERGED_WARNING, backup_json, show_progress
 from wukong.cli.common.api_clients import FailoverClient
+from wukong.cli.common.backup_session import START_TIMEOUT_S
 from wukong.cli.common.output import (
     EXIT_REFUSED,
     Result,
@@ -28,8 +29,6 @@ from wukong.cli.common.output import (
     warn_of_error,
 )
 from wukong.client.errors import ApiRefused
-
-START_TIMEOUT_S: Final = 30.0
 
 
 async def take_backup(

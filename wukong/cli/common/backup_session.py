@@ -12,6 +12,7 @@ from wukong.cli.common.api_clients import FailoverClient
 from wukong.client.admin import AdminClient
 from wukong.client.errors import ApiRefused, ApiUnavailable
 
+START_TIMEOUT_S: Final = 30.0
 _OTHER_TERM: Final = -1
 
 
