@@ -9,9 +9,11 @@ from wukong.backup.framing import (
     END_FRAME,
     FRAME_LIMIT_BYTES,
     FrameDecoder,
+    count_pairs,
     decode_pairs,
     encode_frame,
     encode_pairs,
+    encode_rows,
     entry_pair,
     read_entry,
 )
@@ -31,8 +33,20 @@ def test_truncated_pairs_are_refused() -> None:
     for end in range(len(data)):
         if end in borders:
             continue
-        with pytest.raises(DataError):
-            decode_pairs(data[:end])
+        for read in (decode_pairs, count_pairs):
+            with pytest.raises(DataError):
+                read(data[:end])
+
+
+def test_pairs_are_counted_together_with_their_last_key() -> None:
+    assert count_pairs(b"") == (0, b"")
+    for count, (key, _) in enumerate(PAIRS, 1):
+        assert count_pairs(encode_pairs(PAIRS[:count])) == (count, key)
+
+
+def test_rows_are_encoded_in_pieces_without_their_prefix() -> None:
+    pieces = encode_rows(((b"pre" + key, value) for key, value in PAIRS), 3, 20)
+    assert list(pieces) == [encode_pairs(PAIRS[:2]), encode_pairs(PAIRS[2:3]), encode_pairs(PAIRS[3:])]
 
 
 def test_entries_keep_index_and_term() -> None:

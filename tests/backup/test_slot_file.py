@@ -2,11 +2,13 @@
 
 import random
 import re
+import zlib
 from pathlib import Path
 
 import pytest
 
 from tests.backup.backup_files import CHUNK, write_file
+from wukong.backup import fast_zlib, slot_file
 from wukong.backup.framing import Pair, encode_pairs
 from wukong.backup.slot_file import ENTRIES, ROWS, SlotWriter, read_slot, search_rows
 from wukong.errors import DataError
@@ -27,6 +29,16 @@ def read(path: Path) -> list[Pair]:
 
 def test_rows_survive_writing_and_reading(path: Path) -> None:
     assert read(path) == ROWS_OF_IT
+
+
+@pytest.mark.parametrize(("writer", "reader"), [(zlib, fast_zlib.zlib), (fast_zlib.zlib, zlib)])
+def test_machines_with_and_without_isal_read_the_files_of_each_other(tmp_path, monkeypatch, writer, reader) -> None:
+    assert writer is not reader
+    monkeypatch.setattr(slot_file, "zlib", writer)
+    part = write_file(tmp_path / "rows", 3, ROWS, ROWS_OF_IT)
+    assert part.size_bytes < part.bytes
+    monkeypatch.setattr(slot_file, "zlib", reader)
+    assert read(tmp_path / "rows") == ROWS_OF_IT
 
 
 def test_a_file_without_rows_is_complete(tmp_path: Path) -> None:

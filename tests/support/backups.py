@@ -4,6 +4,7 @@ from pathlib import Path
 
 from tests.support.stack import Stack
 from wukong.api.admin.backup import BackupOptions, Backups
+from wukong.backup.checkpoint import Checkpoints
 from wukong.node.archive.files import ArchiveFiles
 from wukong.node.archive.reader import LogReader
 from wukong.node.view_space import ViewSpace
@@ -11,7 +12,12 @@ from wukong.raft.log import REGULAR, GroupLog
 
 
 def backups_of(
-    stack: Stack, *, cluster: int, space: ViewSpace | None = None, **options: int
+    stack: Stack,
+    *,
+    cluster: int,
+    space: ViewSpace | None = None,
+    checkpoints: Checkpoints | None = None,
+    **options: int,
 ) -> tuple[Backups, list[GroupLog]]:
     logs = [GroupLog(slot) for slot in range(stack.node.slot_count)]
     for log in logs:
@@ -25,6 +31,7 @@ def backups_of(
         version="0",
         clock=stack.clock,
         space=space,
+        checkpoints=checkpoints,
         options=BackupOptions(**options),
     )
     return backups, logs

@@ -1,0 +1,135 @@
+"""The table files that a restore writes, in its own process and in children."""
+
+import random
+from contextlib import closing
+from pathlib import Path
+
+import psutil
+import pytest
+
+from tests.backup.backup_files import applied, make, point_of, some_rows
+from tests.store.test_rocks import table_property
+from wukong.backup import tables
+from wukong.backup.restore import Target, restore, restored_formation
+from wukong.backup.slot_file import FileSummary
+from wukong.backup.tables import SlotRows, convert_slots, count_processes
+from wukong.errors import DataError
+from wukong.limits import GIB, KIB, MIB
+from wukong.store import table_writer
+from wukong.store.rocks import RocksStore
+from wukong.store.table_writer import write_tables
+
+SLOT_COUNT = 5
+FORMATION = restored_formation(77, [1])
+
+
+@pytest.fixture
+def backup(tmp_path: Path):
+    def rows():
+        return [applied(9, 2), *((b"~" + key, value) for key, value in some_rows(random, 300))]
+
+    return make(tmp_path / "backups" / "1", [("rows", 9, 2, rows()) for _ in range(SLOT_COUNT)])
+
+
+@pytest.fixture
+def slots(backup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[SlotRows]:
+    """The slots of the backup, which two children will convert."""
+    monkeypatch.setattr(tables, "count_processes", lambda *_: 2)
+    parts = backup.manifest.slots
+    return [SlotRows(each.slot, backup.path / each.file, each.summary, tmp_path / str(each.slot)) for each in parts]
+
+
+def children() -> list[psutil.Process]:
+    return [
+        each for each in psutil.Process().children() if each.status() == "zombie" or tables.__name__ in each.cmdline()
+    ]
+
+
+def ingested(tmp_path: Path, rows: list[tuple[bytes, bytes]], chunk_rows: int) -> closing[RocksStore]:
+    write_tables(tmp_path / "tables", b"p", (rows[at : at + chunk_rows] for at in range(0, len(rows), chunk_rows)))
+    with closing(RocksStore(tmp_path / "store")) as store:
+        store.ingest(list((tmp_path / "tables").iterdir()))
+    return closing(RocksStore(tmp_path / "store"))
+
+
+@pytest.mark.slow
+def test_children_restore_the_same_rows_as_one_process(backup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    found, steps = [], []
+    for count in (1, 3):
+        monkeypatch.setattr(tables, "count_processes", lambda *_, count=count: count)
+        steps.clear()
+        restore(point_of(backup.path), Target(1, tmp_path / str(count)), FORMATION, lambda *step: steps.append(step))
+        assert not (tmp_path / str(count) / "store/scratch").exists()
+        with closing(RocksStore(tmp_path / str(count) / "store")) as store:
+            found.append(store.scan(b"", b"\xff"))
+        assert sum(size for _, size in steps) == pytest.approx(backup.manifest.bytes, rel=0.01)
+        assert steps[-1][0] == SLOT_COUNT
+    assert found[0] == found[1]
+    assert len(found[0]) >= backup.manifest.pairs
+
+
+@pytest.mark.slow
+def test_a_child_reports_a_damaged_file_and_all_children_end(slots: list[SlotRows]) -> None:
+    earlier = set(children())
+    slots[2].path.write_bytes(slots[2].path.read_bytes()[:-100])
+    with pytest.raises(DataError, match=r"slot-002.rows: byte \d+: the file ends unexpectedly"):
+        convert_slots(slots, lambda count, size: None)
+    assert set(children()) <= earlier
+
+
+@pytest.mark.slow
+def test_the_restore_fails_if_a_child_is_killed(slots: list[SlotRows]) -> None:
+    earlier = set(children())
+
+    def kill_children(count: int, size: int) -> None:
+        for child in set(children()) - earlier:
+            child.kill()
+
+    with pytest.raises(OSError, match="a process of the restore was killed"):
+        convert_slots(slots, kill_children)
+    assert set(children()) <= earlier
+
+
+@pytest.mark.parametrize(
+    ("slot_bytes", "cpus", "memory_bytes", "expected"),
+    [
+        (MIB, 8, 8 * GIB, 1),
+        (GIB, 8, 8 * GIB, 8),
+        (GIB, 64, 0, 16),
+        (GIB, 2.5, 8 * GIB, 2),
+        (GIB, 0.5, 8 * GIB, 1),
+        (GIB, 8, 512 * MIB, 3),
+        (GIB, 8, 200 * MIB, 1),
+    ],
+)
+def test_the_number_of_processes_fits_the_cpus_and_the_memory(slot_bytes, cpus, memory_bytes, expected) -> None:
+    slots = [SlotRows(slot, Path(), FileSummary(1, slot_bytes, 1, ""), Path()) for slot in range(16)]
+    assert count_processes(slots, cpus, memory_bytes) == expected
+
+
+@pytest.mark.slow
+def test_the_tables_have_filters_and_small_partitions_in_the_last_level(tmp_path: Path) -> None:
+    keys = sorted(random.randbytes(16).hex().encode() for _ in range(100_000))
+    with ingested(tmp_path, [(key, b"row" * 20) for key in keys], 2_000) as store:
+        assert [each["level"] for each in store._db.live_files()] == [6]
+        assert table_property(store, "filter block size") > len(keys)
+        before = store.stats()["block_cache_bytes"]
+        assert store.get(b"p" + keys[500]) == b"row" * 20
+        assert 0 < store.stats()["block_cache_bytes"] - before < 64 * KIB
+
+
+@pytest.mark.slow
+def test_the_longest_ids_share_partitions(tmp_path: Path) -> None:
+    rows = [(bytes(65_535) + number.to_bytes(8, "big"), b"") for number in range(400)]
+    with ingested(tmp_path, rows, 4) as store:
+        assert table_property(store, "index partitions") < 10
+        assert table_property(store, "top-level index size") < 2 * 65_535
+
+
+@pytest.mark.slow
+def test_many_rows_are_divided_into_tables_of_a_limited_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(table_writer, "_FILE_LIMIT_BYTES", 100 * KIB)
+    rows = [(b"%05d" % number, random.randbytes(KIB)) for number in range(1_000)]
+    with ingested(tmp_path, rows, 10) as store:
+        assert store.scan(b"", b"z") == [(b"p" + key, value) for key, value in rows]
+        assert max(each["size"] for each in store._db.live_files()) < 130 * KIB
