@@ -59,6 +59,11 @@ class Site:
         prefix = self.stack.node.generations.prefix(slot)
         return [(key[len(prefix) :], value) for key, value in self.store.scan(prefix, prefix_end(prefix))]
 
+    def damage_largest_table(self) -> None:
+        table = max(Path(self.store.path).glob("*.sst"), key=lambda path: path.stat().st_size)
+        with table.open("r+b") as file:
+            os.pwrite(file.fileno(), b"damage", table.stat().st_size // 2)
+
     async def begin(self) -> str:
         return (await self.backups.begin(is_full=True)).id
 
@@ -124,10 +129,8 @@ async def test_the_node_reads_the_rest_if_the_child_is_killed(site: Site) -> Non
 
 
 async def test_a_damaged_table_cancels_the_backup(site: Site) -> None:
-    table = Path(site.store.path + max(site.store._db.live_files(), key=lambda each: each["size"])["name"])
     backup = await site.begin()
-    with table.open("r+b") as file:
-        os.pwrite(file.fileno(), b"damage", table.stat().st_size // 2)
+    site.damage_largest_table()
     with pytest.raises(ResponseAborted):
         await read(site.backups.rows(backup, site.slot, b""))
     assert END_FRAME not in [frame async for frame in site.backups.rows(backup, site.slot, b"")]
