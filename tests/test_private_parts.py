@@ -169,6 +169,8 @@ def tantivy_owners(directory: Path) -> dict[str, object]:
     (segment,) = json.loads(meta_file.read_text(), object_hook=lambda each: keys.update(each) or each)["segments"]
     prefix = uuid.UUID(segment["segment_id"]).hex
     files = {re.sub(rf"^{prefix}\..*", "SEGMENT_ID.*", path.name) for path in directory.iterdir()}
+    suffixes = {path.suffix[1:] for path in directory.glob(f"{prefix}.*")}
+    footer = (directory / f"{prefix}.idx").read_bytes()[-100:].decode("latin-1")
 
     meta_file.unlink()
     meta_file.mkdir()
@@ -176,7 +178,13 @@ def tantivy_owners(directory: Path) -> dict[str, object]:
         writer.commit()
     with pytest.raises(ValueError) as reading:
         index.reload()
-    return {"Error texts": f"{writing.value}\n{reading.value}", "Index files": files, "Keys in meta.json": keys}
+    return {
+        "Error texts": f"{writing.value}\n{reading.value}",
+        "Footer of a file": footer,
+        "Index files": files,
+        "Keys in meta.json": keys,
+        "Suffixes of a segment": suffixes,
+    }
 
 
 @pytest.fixture(scope="module")

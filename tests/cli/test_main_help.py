@@ -158,8 +158,7 @@ def test_unreachable_server_is_reported_with_address_and_advice(
     wukong: RunWukong, verb: Command, unused_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    if verb.name == "cluster copy-data":
-        (tmp_path / "wk.yaml").write_text("httpAddr: 127.0.0.1:5001")
+    Path("wk.yaml").write_text(NEW_NODE_CONFIG)
     arguments = {"--api": [unused_address], "--tcp": [unused_address], "--yes": []}
     options = [word for option in verb.options & arguments.keys() for word in (option, *arguments[option])]
     result = wukong(*split_arguments(verb.examples[0].replace("/backups", ".")), *options, text="a line\n")
