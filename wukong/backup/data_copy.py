@@ -102,9 +102,13 @@ def check_rows(directory: Path, backup: BackupStart, progress: Callable[[int], N
     try:
         with open_read_only(directory / STORE_FOLDER) as store:
             for slot, prefix in enumerate(current_prefixes(store, len(backup.slots))):
-                head = backup.slots[slot]
-                if read_applied(store.get(prefix + APPLIED_KEY) or b"") != (head.index, head.term):
-                    raise OSError(f"node {backup.node} has just replaced its slot {slot}; run the command again")
+                head, applied = backup.slots[slot], store.get(prefix + APPLIED_KEY)
+                # The peer may have just installed a snapshot, or a damaged MANIFEST may hide the newest tables.
+                if not applied or read_applied(applied) != (head.index, head.term):
+                    raise OSError(
+                        f"the copied rows of slot {slot} are not those that node {backup.node} has announced. Run the "
+                        "command again, and if this repeats, copy from another node"
+                    )
                 rows = store.read_once(prefix, prefix_end(prefix))
                 while step_count := sum(1 for _ in islice(rows, _ROWS_PER_STEP)):
                     count += step_count
