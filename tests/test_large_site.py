@@ -83,6 +83,7 @@ def test_every_command_runs_on_a_tiny_site_and_leaves_no_copy(tmp_path: Path) ->
     maintenance = run_benchmark("maintenance", site, "--only restart,copy")
     assert first_figure(table_of(maintenance, "restart"), "seconds") > 0
     assert first_figure(table_of(maintenance, "copy"), "the new node's store, MB") > 10
+    assert first_figure(table_of(maintenance, "copy"), "  copy-data") > 0
 
     options = "--only verify --against HEAD --rounds 1 --slow-disk --latency-ms 0"
     verify = table_of(run_benchmark("maintenance", site, options), "verify")

@@ -35,6 +35,8 @@ FOR_OPERATORS = [
     ("POST", "/backup/begin", {}),
     ("POST", "/backup/rows", {"id": "x", "slot": 0, "after": ""}),
     ("POST", "/backup/entries", {"id": "x", "slot": 0, "after": 0}),
+    ("POST", "/backup/data/begin", {}),
+    ("POST", "/backup/data/file", {"id": "x", "name": "store/CURRENT"}),
     ("POST", "/backup/end", {"id": "x"}),
     ("POST", "/backup/copied", {"at_ms": 0}),
     ("POST", "/import/channel", GROUP),
