@@ -128,6 +128,7 @@ def test_examples_are_valid_command_lines(
 
 
 # The other commands do not call a server, or have a shared option with another meaning.
+NEW_NODE_CONFIG = "httpAddr: 127.0.0.1:5001"
 API_COMMANDS = [
     verb for verb in ALL_COMMANDS if "--api" in verb.options and verb.name not in ("context add", "restore")
 ]
@@ -140,6 +141,7 @@ def test_no_command_takes_another_servers_200_for_success(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("uids.txt").touch()
+    Path("wk.yaml").write_text(NEW_NODE_CONFIG)
     with in_thread(FakeServer()) as server:
         server.answers, server.other_answer = {}, (200, body)
         for verb in API_COMMANDS:
