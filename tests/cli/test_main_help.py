@@ -160,7 +160,8 @@ def test_unreachable_server_is_reported_with_address_and_advice(
     wukong: RunWukong, verb: Command, unused_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    Path("wk.yaml").write_text(NEW_NODE_CONFIG)
+    if verb.name == "cluster copy-data":
+        Path("wk.yaml").write_text(NEW_NODE_CONFIG)
     arguments = {"--api": [unused_address], "--tcp": [unused_address], "--yes": []}
     options = [word for option in verb.options & arguments.keys() for word in (option, *arguments[option])]
     result = wukong(*split_arguments(verb.examples[0].replace("/backups", ".")), *options, text="a line\n")
