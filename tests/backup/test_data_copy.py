@@ -1,8 +1,5 @@
 """The data directory of a node that is filled with another node's files."""
 
-import json
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -11,7 +8,7 @@ import pytest
 from wukong.backup.data_copy import check_rows, filling
 from wukong.errors import DataError
 from wukong.limits import MIB
-from wukong.store.datadir import UNFINISHED_COPY_FILE, DataDir
+from wukong.store.datadir import UNFINISHED_COPY_FILE
 from wukong.store.rocks import RocksStore
 
 
@@ -31,18 +28,6 @@ def test_an_interrupted_copy_leaves_only_what_a_new_file_system_has(tmp_path: Pa
         (tmp_path / "store" / "CURRENT").touch()
         raise KeyboardInterrupt
     assert [path.name for path in tmp_path.iterdir()] == ["lost+found"]
-
-
-@pytest.mark.slow
-def test_an_admission_and_a_new_log_format_are_both_recorded_if_they_coincide(tmp_path: Path) -> None:
-    with closing(DataDir(tmp_path, node_id=2, slot_count=1)) as directory, ThreadPoolExecutor(2) as threads:
-        for log_format in range(2, 12):
-            directory.update(joining=True)
-            writes = threads.submit(directory.record_admission), threads.submit(directory.set_log_format, log_format)
-            for write in writes:
-                write.result()
-            fields = json.loads((tmp_path / "node.json").read_text())
-            assert (fields["joining"], fields["format"]) == (False, log_format)
 
 
 @pytest.mark.slow

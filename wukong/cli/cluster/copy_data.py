@@ -30,12 +30,8 @@ def copy_data(
     """
     from wukong.cli.cluster.data_download import copy_from_node
     from wukong.config import load_config
-    from wukong.errors import ConfigError
 
-    try:
-        config, _ = load_config(config_file, os.environ, local_defaults=False, detect_ip=str, reads_key_files=False)
-    except ConfigError as error:
-        raise ValueError(f"{config_file}: {error}") from None
+    config, _ = load_config(config_file, os.environ, local_defaults=False, detect_ip=str, reads_key_files=False)
     if config.cluster.is_front:
         raise ValueError(f"{config_file} is the configuration of a front, which stores no data; just start it")
     return run(copy_from_node(config, options.parse_api_urls(api), token or config.manager_token), as_json=as_json)
