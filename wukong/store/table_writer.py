@@ -1,5 +1,7 @@
 """Writes sorted rows directly as table files, which is several times as fast as writing them to a store."""
 
+import errno
+import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from operator import itemgetter
@@ -64,5 +66,7 @@ def write_tables(folder: Path, prefix: bytes, chunks: Iterable[Sequence[tuple[by
 def _as_os_error(folder: Path) -> Iterator[None]:
     try:
         yield
-    except Exception as error:  # rocksdict has no error class of its own
+    except Exception as error:  # rocksdict reports errors only as text
+        if (text := os.strerror(errno.ENOSPC)) in str(error):
+            raise OSError(errno.ENOSPC, text, str(folder)) from error
         raise OSError(f"{folder}: {error}") from error

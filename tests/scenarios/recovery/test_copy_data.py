@@ -223,7 +223,7 @@ async def test_each_refusal_says_what_to_do_and_changes_nothing(nodes: Nodes, tm
 
     async with open_api(peer.http_url) as api:
         backup = await api.post("/backup/begin", {})
-        await check_refusal(nodes.make(2), "another backup of this node is running; wait")
+        await check_refusal(nodes.make(2), "or a new node is copying its data; wait")
         await api.post("/backup/end", {"id": backup["id"]})
 
     node = nodes.make(2)
@@ -231,7 +231,7 @@ async def test_each_refusal_says_what_to_do_and_changes_nothing(nodes: Nodes, tm
     (node.data_dir / "notes.txt").touch()
     assert "move that directory aside" in await run_command(copy_arguments(node, peer), fails=True)
     assert os.listdir(node.data_dir) == ["notes.txt"]
-    assert "Stop it first" in await run_command(copy_arguments(peer, peer), fails=True)
+    assert "wait until it has finished" in await run_command(copy_arguments(peer, peer), fails=True)
     await send(peer, b"still running")
 
     config = tmp_path / "other.yaml"
@@ -283,7 +283,7 @@ async def test_a_killed_copy_never_starts_and_a_second_run_deletes_its_remains(n
     peer = await nodes.start()
     node = nodes.make(2, peer)
     async with paused_copy(node, peer):
-        assert "Stop it first" in await run_command(copy_arguments(node, peer), fails=True)
+        assert "wait until it has finished" in await run_command(copy_arguments(node, peer), fails=True)
     await check_no_start()
     await end_abandoned_copy(peer)
     (leftover := node.data_dir / "store" / "999999.sst").touch()

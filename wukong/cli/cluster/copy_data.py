@@ -14,11 +14,11 @@ from wukong.cli.common.output import Result, run
 @command
 def copy_data(
     as_json: bool,
+    api: options.Api,
     config_file: Annotated[
         Path,
         typer.Option("--config", "-c", help="The new node's configuration file.", metavar="FILE", parser=options.path),
     ] = Path("wk.yaml"),
-    api: options.Api = options.DEFAULT_API,
     token: options.Token = "",
 ) -> Result:
     """Fill a new node's empty data directory with the database and search index of a running node.

@@ -28,8 +28,6 @@ from wukong.store.own_files import SEARCH_FOLDER
 from wukong.util.metrics import format_bytes
 
 _WITHOUT_COPY: Final = "or start the new node with an empty data directory"
-_PROGRESS_STEPS_COUNT: Final = 20
-"""Outside a terminal, each step prints a line."""
 
 
 async def copy_from_node(config: Config, urls: list[str], token: str) -> Result:
@@ -44,6 +42,7 @@ async def copy_from_node(config: Config, urls: list[str], token: str) -> Result:
             start = await _begin(admin, config)
             try:
                 _check_fit(start, config)
+                _warn_of_likely_mistakes(start, config)
                 await _download(admin, start, directory, update)
             finally:
                 await release(admin.nodes[0], start.backup)
@@ -54,8 +53,6 @@ async def copy_from_node(config: Config, urls: list[str], token: str) -> Result:
         give_to_owner(top, like=owned)
     source, size_bytes, seconds = start.backup.node, sum(start.files.values()), time.monotonic() - started
     text = f"Copied {format_bytes(size_bytes)} from node {source} to {directory} in {seconds:.1f} s."
-    if config.wukong.search_on and not has_index:
-        text += " The copy has no search index, so the node will build one after its first search."
     value = {"node": node_id, "source": source, "data_dir": str(directory), "bytes": size_bytes, "rows": rows_count}
     value |= {"search_index": has_index, "seconds": round(seconds, 3)}
     return Result(value, f"{text}\nStart node {node_id} now.")
@@ -102,6 +99,18 @@ def _check_fit(start: CopyStart, config: Config) -> None:
         )
 
 
+def _warn_of_likely_mistakes(start: CopyStart, config: Config) -> None:
+    """Warn while the operator can still interrupt the copy."""
+    node_id, source = config.cluster.node_id, start.backup.node
+    if any(node == node_id for node, _, _ in start.members[0]):
+        warn(
+            f"node {node_id} is already a member of the cluster, so this copy is for replacing its disk. To add a node "
+            "instead, press Ctrl-C, and set an unused cluster.nodeId"
+        )
+    if config.wukong.search_on and not any(name.startswith(SEARCH_FOLDER) for name in start.files):
+        warn(f"node {source} offers no search index, so node {node_id} will build one after its first search")
+
+
 async def _download(admin: FailoverClient, start: CopyStart, directory: Path, update: ProgressCallback) -> None:
     done_bytes, total_bytes = 0, sum(start.files.values())
     for name, size_bytes in start.files.items():
@@ -114,7 +123,7 @@ async def _download(admin: FailoverClient, start: CopyStart, directory: Path, up
                         raise ProtocolError(f"node {start.backup.node} has sent too much of {name}")
                     done_bytes += await asyncio.to_thread(file.write, data)
                     body["offset"] = file.tell()
-                    percent = done_bytes * _PROGRESS_STEPS_COUNT // total_bytes * 100 // _PROGRESS_STEPS_COUNT
+                    percent = 100 * done_bytes // total_bytes
                     update(f"copying {format_bytes(total_bytes)}: {percent}%", done_bytes, total_bytes)
             if file.tell() < size_bytes:
                 raise ProtocolError(f"node {start.backup.node} has sent only a part of {name}")
@@ -131,7 +140,7 @@ def _check_copy(start: CopyStart, directory: Path, update: ProgressCallback) -> 
         if not is_index_intact(index):
             shutil.rmtree(index)
             warn(
-                f"the search index of node {start.backup.node} is damaged, so it was left out. To rebuild it there, "
-                f"stop that node, delete the folder {SEARCH_FOLDER} in its data directory, and start it again"
+                f"the search index of node {start.backup.node} is damaged, so the new node will build one. Also "
+                f"stop node {start.backup.node}, delete the folder {SEARCH_FOLDER} in its data directory, and start it"
             )
     return rows_count, index.exists()
