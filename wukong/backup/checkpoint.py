@@ -77,7 +77,7 @@ class Checkpoint:
             raise OSError("another version of Wukong is installed now")
         own_end, child_end = socket.socketpair()
         with child_end:
-            pipe = await asyncio.open_unix_connection(sock=own_end, limit=MIB)
+            pipe = await asyncio.open_unix_connection(sock=own_end)
             self._close_pipe()
             self._pipe = pipe
             try:
