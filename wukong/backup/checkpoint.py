@@ -26,7 +26,7 @@ CHILD_FROM_BYTES: Final = 8 * MIB
 """A smaller store is read in less time than a child process needs to start."""
 _CHILD_FROM_MEMORY_BYTES: Final = 384 * MIB
 # With more, a checkpoint would block the event loop for over 100 ms.
-_FILES_LIMIT_COUNT: Final = 3_000
+_FILES_LIMIT_COUNT: Final = 2_500
 _MANIFEST_LIMIT_BYTES: Final = 8 * MIB
 _ROW_PROCESS: Final = "wukong.backup.row_process"
 
@@ -69,24 +69,20 @@ class Checkpoint:
             self._next_start = prefixes[1]
 
     async def _start_child(self, frame_bytes: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        def replace_child() -> None:
+        def replace_child() -> socket.socket:
             self._end_child()
+            own_end, child_end = socket.socketpair()
             self._child = start_module(_ROW_PROCESS, [child_end], str(self.path), str(frame_bytes))
+            return own_end
 
         if await is_package_replaced():
             raise OSError("another version of Wukong is installed now")
-        own_end, child_end = socket.socketpair()
-        with child_end:
-            pipe = await asyncio.open_unix_connection(sock=own_end)
+        pipe = await asyncio.open_unix_connection(sock=await self.run(replace_child))
+        self._close_pipe()
+        self._pipe = pipe
+        if self._is_closed:
             self._close_pipe()
-            self._pipe = pipe
-            try:
-                await self.run(replace_child)
-                if pipe is not self._pipe:
-                    raise OSError("the process that reads the rows was replaced")
-            except BaseException:
-                pipe[1].transport.abort()
-                raise
+            raise OSError("the checkpoint was deleted")
         return pipe
 
     def _close_pipe(self) -> None:
