@@ -231,7 +231,7 @@ async def test_each_refusal_says_what_to_do_and_changes_nothing(nodes: Nodes, tm
     (node.data_dir / "notes.txt").touch()
     assert "move that directory aside" in await run_command(copy_arguments(node, peer), fails=True)
     assert os.listdir(node.data_dir) == ["notes.txt"]
-    assert "wait until it has finished" in await run_command(copy_arguments(peer, peer), fails=True)
+    assert "Stop it first" in await run_command(copy_arguments(peer, peer), fails=True)
     await send(peer, b"still running")
 
     config = tmp_path / "other.yaml"
