@@ -26,9 +26,6 @@ async def write_and_purge(api: Api, count: int) -> None:
     for _ in range(count):
         await api.send("ann", "team", b"x" * 200_000)
     await api.post("/purge", {"all": False})
-    await wait_for_response(
-        api, "/purge/status", lambda purge: [n["state"] for n in purge["nodes"][:2]] == ["done"] * 2
-    )
 
 
 async def test_a_purge_restarts_a_copy_and_the_status_says_so(tmp_path: Path) -> None:
@@ -37,11 +34,15 @@ async def test_a_purge_restarts_a_copy_and_the_status_says_so(tmp_path: Path) ->
         async with open_api(cluster[1].http_url) as api:
             await api.create("team", ["ann"])
             await write_and_purge(api, 30)
+            await wait_for_response(
+                api, "/purge/status", lambda purge: [n["state"] for n in purge["nodes"][:2]] == ["done"] * 2
+            )
             cluster[3].launch()
             await wait_for_response(api, "/cluster/status", lambda status: "to node 3" in str(status["snapshots"]))
             await wait_for_response(api, "/cluster/status", lambda status: "node 3 is copying" in str(status))
             report = await asyncio.to_thread(doctor, config_of(cluster[3]))
             assert (report.at("error"), report.has_finding("warning", "cluster", "node 3 is copying")) == ([], True)
             assert "copy_restarted" not in str(await api.get("/cluster/status"))
+            # This purge may last as long as the restarted copy, if a compaction replaces files that the copy reads.
             await write_and_purge(api, 1)
             await wait_for_response(api, "/cluster/status", lambda status: "copy_restarted" in str(status["troubles"]))
