@@ -82,7 +82,7 @@ class Tasks:
         self.other_pids: list[int] = []
         """The task's command and its new node."""
         self.figures: dict[str, float] = {}
-        """What the task has measured itself, such as the seconds of its parts."""
+        """The task's own measurements, such as the seconds of its parts."""
         self.new_terms: dict[str, int] = {}
         """The Raft terms that began during parts of the task."""
 

@@ -27,7 +27,7 @@ from wukong.util.process import fsync_directory, sync_file
 
 _COPIED_NAME: Final = re.compile(rf"({STORE_FOLDER}|{SEARCH_FOLDER})/\.?\w[\w.-]{{0,100}}", re.ASCII)
 _OWN_NAMES: Final = ("node.json", "node.tmp", "wal", STORE_FOLDER, SEARCH_FOLDER)
-"""What a copy writes, in the order of deletion."""
+"""The files and folders that a copy writes, in the order of their deletion."""
 _ROWS_PER_STEP: Final = 100_000
 _UNFINISHED_TEXT: Final = "`wukong cluster copy-data` has not finished. Run it again, or delete this directory.\n"
 
