@@ -15,11 +15,16 @@ OFFSET = crc32(RUN_SEED.encode()) % 1_000_000 * 1_000
 """Added to the usual seeds; 0 by default. It keeps their last digits, by which some tests choose a browser."""
 
 
+def parse_seeds(text: str) -> list[int]:
+    """Return the seeds of a text such as `1-20,35`."""
+    ranges = [each.split("-") for each in text.split(",")]
+    return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
+
+
 def seeds(usual: Iterable[int]) -> list[int]:
     """Return the seeds for a test that must pass with any seed."""
     if chosen := os.environ.get("SEEDS"):
-        ranges = [each.split("-") for each in chosen.split(",")]
-        return [seed for ends in ranges for seed in range(int(ends[0]), int(ends[-1]) + 1)]
+        return parse_seeds(chosen)
     return [OFFSET + seed for seed in usual]
 
 

@@ -1,13 +1,14 @@
 /** A program of the robot that stops, and resumes from its positions. It is a member of all groups for the whole run. */
-import { WebSocket } from "ws";
 import { WukongClient } from "wukong-im-client";
 import { signToken } from "wukong-im-client/backend";
 import { NODES } from "../ways.mjs";
 import { findDisorder } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
+import { createNetworkGlobals } from "./log.mjs";
 import { GROUPS, USERS } from "./world.mjs";
 
 const UID = "robot";
+const { WebSocket } = createNetworkGlobals("bot");
 const CHATS = [...GROUPS, ...USERS.map((uid) => `1:${uid}`)];
 
 class Bot {

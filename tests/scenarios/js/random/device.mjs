@@ -1,8 +1,8 @@
 /** A user's device: a platform with its storage, a network, and the page that is open. */
 import { createHandler, signToken } from "wukong-im-client/backend";
-import { Link } from "../link.mjs";
-import { api, listen } from "../setup.mjs";
+import { api } from "../setup.mjs";
 import { GRANTS, NODES } from "../ways.mjs";
+import { Link, listen } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
 import { ContextPlatform } from "./platforms.mjs";
 

@@ -1,6 +1,6 @@
 /** The comparison of a page's events "message" with the history of each chat. */
+import { OWNS_SERVER } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
-import { OWNS_SERVER } from "./world.mjs";
 
 /** Yields a problem unless each message of other users has come once and in order, and none from before the page. */
 export function* checkEvents({ uid, page, isListening }, fresh) {

@@ -1,30 +1,34 @@
 /** The lines that a failed run prints: its steps, and with TRACE=1 the traffic of the devices that run in Node. */
-import { WebSocket } from "ws";
+import { WebSocket } from "./environment.mjs";
 
 export const log = [];
 
-/** Returns the globals through which a device reaches the network. */
-export function createNetworkGlobals(name) {
-  if (!process.env.TRACE) {
-    return { WebSocket, fetch };
+function trace(name, text) {
+  if (process.env.TRACE) {
+    log.push(`  ${Math.round(performance.now())} ${name} ${text}`);
   }
+}
+
+/** Returns the globals through which a device reaches the network. They are the same without a trace, as is a replay. */
+export function createNetworkGlobals(name) {
   return {
     WebSocket: class extends WebSocket {
       constructor(url) {
         super(url);
-        this.on("message", (data) => log.push(`  ${name} < ${data}`));
+        this.on("message", (data) => trace(name, `< ${data}`));
+        this.on("close", () => trace(name, "is disconnected"));
       }
 
       send(text) {
-        log.push(`  ${name} > ${text}`);
+        trace(name, `> ${text}`);
         super.send(text);
       }
     },
     async fetch(url, request) {
       const call = url.split("/").at(-1);
-      log.push(`  ${name} > ${call} ${request.body}`);
+      trace(name, `> ${call} ${request.body}`);
       const response = await fetch(url, request);
-      log.push(`  ${name} < ${call} ${await response.clone().text()}`);
+      trace(name, `< ${call} ${await response.clone().text()}`);
       return response;
     },
   };

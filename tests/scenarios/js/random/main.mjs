@@ -1,19 +1,20 @@
 /**
  * The random test of the client: rounds of random steps, each followed by a sync with checks.
- * SEED chooses the devices and the steps, but not their timing. docs/design/js-client.md describes the test.
+ * SEED chooses the devices and the steps, and in virtual time also their timing. docs/design/js-client.md describes the test.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { ApiError } from "wukong-im-client/backend";
 import { Device } from "./device.mjs";
 import { DEVICE_STEPS } from "./device-steps.mjs";
 import { Dice } from "./dice.mjs";
+import { hashTraffic, input, OWNS_SERVER, startHook } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
 import { drawSize, LIMITS } from "./limits.mjs";
 import { log } from "./log.mjs";
 import { ChromiumPlatform, ContextPlatform, closeBrowser, MiniProgramPlatform } from "./platforms.mjs";
 import { BACK_END_STEPS, OPERATOR_STEPS, writeDuringOutage } from "./server-steps.mjs";
 import { checkWholeHistory, syncAndCheck } from "./sync.mjs";
-import { chatsOf, createGroups, input, OWNS_SERVER, startHook, USERS } from "./world.mjs";
+import { chatsOf, createGroups, USERS } from "./world.mjs";
 
 const { SEED, WITHOUT = "" } = process.env;
 const ROUNDS_COUNT = 5;
@@ -142,10 +143,13 @@ const interrupted = new Promise((_, reject) => {
 });
 try {
   await Promise.race([run(), interrupted]);
-  console.log(JSON.stringify({ steps: stepsCount, messages: ledger.storedCount }));
+  console.log(JSON.stringify({ steps: stepsCount, messages: ledger.storedCount, traffic: hashTraffic?.() }));
 } catch (error) {
-  console.error(`SEED=${SEED}: ${error.stack}\n\nSteps:\n${log.join("\n")}`);
+  console.error(`SEED=${SEED}: ${error.stack}`);
   process.exitCode = 1;
+}
+if (process.exitCode || process.env.TRACE) {
+  console.error(`\nSteps:\n${log.join("\n")}`);
 }
 await closeBrowser();
 // Pages that have left still have timers.

@@ -11,9 +11,9 @@ import { createContext, Script } from "node:vm";
 import { build } from "esbuild";
 import { listen } from "../setup.mjs";
 import { createEngine, WeChat } from "../wechat.mjs";
+import { OWNS_SERVER } from "./environment.mjs";
 import { shrinkLimits } from "./limits.mjs";
 import { createNetworkGlobals } from "./log.mjs";
-import { OWNS_SERVER } from "./world.mjs";
 
 const PACKAGE = resolve(process.env.WUKONG_PACKAGE ?? "node_modules/wukong-im-client");
 

@@ -4,11 +4,11 @@ import { api } from "../setup.mjs";
 import { person } from "../ways.mjs";
 import { bot } from "./bot.mjs";
 import { createContent } from "./device-steps.mjs";
+import { askOperator } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
 import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
 import { catchUp } from "./sync.mjs";
 import {
-  askOperator,
   CHANGING_GROUPS,
   chatsOf,
   createGroups,

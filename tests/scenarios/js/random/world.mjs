@@ -1,8 +1,4 @@
-/** The users and chats of a run, the pre-send hook, and the requests to the Python test that owns the server. */
-import { once } from "node:events";
-import { createServer } from "node:http";
-import { createInterface } from "node:readline";
-import { json } from "node:stream/consumers";
+/** The users and chats of a run. */
 import { GROUP, PERSON } from "wukong-im-client";
 import { api } from "../setup.mjs";
 
@@ -13,10 +9,6 @@ export const OTHERS = ["robot", "troll"];
 export const STEADY = `${GROUP}:steady`;
 export const CHANGING_GROUPS = [`${GROUP}:red`, `${GROUP}:blue`];
 export const GROUPS = [STEADY, ...CHANGING_GROUPS];
-/** Otherwise other tests share the servers, and kill nodes until the standard input ends. */
-export const OWNS_SERVER = "HOOK_PORT" in process.env;
-
-export const input = createInterface({ input: process.stdin });
 
 export const partnerOf = (uid) => USERS.find((each) => each !== uid);
 export const chatsOf = (uid) => [...GROUPS, `${PERSON}:${partnerOf(uid)}`, `${PERSON}:robot`];
@@ -43,22 +35,4 @@ export async function createGroups(dice) {
       api.messageSend({ ...toFields(chat), from_uid: dice.pick(OTHERS), payload: `old ${index}` });
     await Promise.all(Array.from({ length: dice.pick([0, 3, 25]) }, post));
   }
-}
-
-/** request: a method of Operator in test_js_random.py. */
-export async function askOperator(request) {
-  console.log(request);
-  await once(input, "line");
-}
-
-/** The hook masks card numbers, and refuses rude messages. */
-export async function startHook() {
-  const server = createServer(async (request, response) => {
-    // A server that is killed leaves its request unfinished.
-    const { payload = "" } = await json(request).catch(() => ({}));
-    const text = atob(payload);
-    const masked = text.replaceAll("card 1234", "card ****");
-    response.end(JSON.stringify(text.includes('"rude') ? { reason: 100 } : { payload: btoa(masked) }));
-  });
-  await once(server.listen(Number(process.env.HOOK_PORT), "127.0.0.1"), "listening");
 }
