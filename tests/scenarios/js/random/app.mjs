@@ -34,6 +34,8 @@ export class App {
   #roomBytes;
   #report;
   #reported = new Set();
+  /** The keys of the chats that have ever been open. */
+  #opened = new Set();
   /** By open chat, the function that closes it. */
   #closers = new Map();
   /** The actions whose promises are pending. */
@@ -76,6 +78,8 @@ export class App {
       for (const { clientMsgNo, text, state, isRemoved } of messages.concat(pins, lastMessage ?? [])) {
         if (state === "failed") {
           this.#reportOnce({ type: "failed", clientMsgNo });
+        } else if (state !== "sent") {
+          this.#reportOnce({ type: "waiting", clientMsgNo });
         } else if (clientMsgNo.startsWith("stream") && !isRemoved) {
           this.#reportOnce({ type: "streamed", clientMsgNo, text });
         }
@@ -164,6 +168,7 @@ export class App {
 
   open({ chat: key }) {
     const chat = this.#findChat(key);
+    this.#opened.add(key);
     this.#closers.set(chat, this.#closers.get(chat) ?? chat.subscribe(() => {}));
   }
 
@@ -194,7 +199,7 @@ export class App {
 
   describe() {
     const pending = [...this.#pending].map((each) => each.name);
-    return { ...describeScreen(this.#client, [...this.#closers.keys()]), pending };
+    return { ...describeScreen(this.#client, [...this.#closers.keys()]), pending, opened: [...this.#opened] };
   }
 
   // -- the storage

@@ -2,13 +2,20 @@
 import { WukongClient } from "wukong-im-client";
 import { signToken } from "wukong-im-client/backend";
 import { NODES } from "../ways.mjs";
+import { serveBackend } from "./device.mjs";
+import { Dice } from "./dice.mjs";
 import { findDisorder } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
-import { createNetworkGlobals } from "./log.mjs";
+import { createNetworkGlobals, log } from "./log.mjs";
 import { GROUPS, USERS } from "./world.mjs";
 
 const UID = "robot";
-const { WebSocket } = createNetworkGlobals("bot");
+const BACKEND = await serveBackend(UID, NODES);
+const network = createNetworkGlobals("bot");
+const { fetch } = globalThis;
+// The bot shares this global with the test's own requests, which stay out of the trace.
+globalThis.fetch = (url, request) => (`${url}`.startsWith(BACKEND) ? network.fetch : fetch)(url, request);
+const dice = new Dice(`${process.env.SEED} bot`);
 const CHATS = [...GROUPS, ...USERS.map((uid) => `1:${uid}`)];
 
 class Bot {
@@ -19,14 +26,17 @@ class Bot {
   #start;
 
   start() {
-    const token = () => signToken(process.env.WUKONG_SECRET, UID);
-    const options = { url: NODES, uid: UID, token, start: "unread", positions: this.#positions, WebSocket };
-    this.#client ??= this.#createClient({ ...options, chatCount: 1 });
+    this.#client ??= this.#createClient();
     this.#client.resume();
   }
 
-  #createClient(options) {
-    const client = new WukongClient(options);
+  #createClient() {
+    const login = dice.chance(0.3)
+      ? { backend: BACKEND, hideDeleted: dice.chance(0.5) }
+      : { url: NODES, token: () => signToken(process.env.WUKONG_SECRET, UID) };
+    const options = { ...login, uid: UID, start: "unread", chatCount: dice.pick([1, 1, 3, undefined]) };
+    log.push(`the bot starts with ${JSON.stringify(options)}`);
+    const client = new WukongClient({ ...options, positions: this.#positions, WebSocket: network.WebSocket });
     client.on("message", ({ channelType, channelId, messageSeq, messageId }) =>
       this.#received.push({ chat: `${channelType}:${channelId}`, messageSeq, messageId }),
     );

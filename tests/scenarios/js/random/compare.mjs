@@ -19,7 +19,7 @@ export function* compareFields(place, actual, expected) {
 const seqsOf = (messages) => messages.map((each) => each.messageSeq);
 
 /** isLive: the message is in an open chat with a connection. all: the chat's messages on the new device. */
-function* compareMessage(place, actual, expected, { isLive, all }) {
+function* compareMessage(place, actual, expected, { isLive, all, isUnlisted }) {
   if (!actual || !expected || actual.messageId !== expected.messageId) {
     const describe = (each) => ({ message: each && `${each.messageSeq} ${each.fromUid} ${each.text} (${each.state})` });
     yield* compareFields(
@@ -32,6 +32,9 @@ function* compareMessage(place, actual, expected, { isLive, all }) {
   const ignored = {};
   if (!isLive) {
     Object.assign(ignored, { reactions: null, isPinned: null, readCount: null });
+  }
+  if (isUnlisted) {
+    ignored.readCount = null;
   }
   if (!isLive && expected.isStreaming) {
     ignored.text = null;
@@ -63,7 +66,7 @@ function* compareHistory(key, chat, expected, isLive) {
   const lastSeq = isLive && !chat.hasNewer ? Infinity : seqs.at(-1);
   const all = expected.messages;
   const part = all.filter(({ messageSeq }) => firstSeq <= messageSeq && messageSeq <= lastSeq);
-  yield* compareMessages(`${key}, message`, chat.messages, part, { isLive, all });
+  yield* compareMessages(`${key}, message`, chat.messages, part, { isLive, all, isUnlisted: !expected.firstSeq });
   if (isLive && !chat.hasNewer && seqs.length === 0 && all.length > 0) {
     yield `${key} is blank, although it has ${all.length} messages to show`;
   }
@@ -77,14 +80,19 @@ function* compareList(screen, fresh, isPartial, chatCount) {
   if (missing.length > 0 && !isPartial) {
     yield `the list lacks ${missing}`;
   }
-  // A chat without a message is also listed because it was opened, at the time of that.
-  const hasMessage = (key) => screen.chats[key]?.lastMessage;
-  const describe = ({ list, unread, blocked }) => ({ order: list.filter(hasMessage), unread, blocked });
+  // Opening lists a chat: an empty one at the time of that, and also one that the user can read outside their list.
+  const isReadOutside = (key) =>
+    screen.opened.includes(key) && !fresh.list.includes(key) && fresh.chats[key].lastMessage;
+  const hasPlace = (key) => screen.chats[key]?.lastMessage && !isReadOutside(key);
+  const describe = ({ list, unread, blocked }) => ({ order: list.filter(hasPlace), unread, blocked });
   yield* compareFields("the list", describe(screen), describe(fresh));
 }
 
-/** fresh: the screen of a new device that has loaded everything. isPartial: the screen comes from a full storage. */
-export function* compareScreens(screen, fresh, { isOffline = false, isPartial = false, chatCount } = {}) {
+/**
+ * fresh: the screen of a new device that has loaded everything. isPartial: the screen comes from a full storage.
+ * excused: the chats whose messages may differ.
+ */
+export function* compareScreens(screen, fresh, { isOffline = false, isPartial = false, chatCount, excused } = {}) {
   if (!screen.isLoaded) {
     yield* isPartial ? [] : ["it has no list of chats"];
     return;
@@ -94,9 +102,15 @@ export function* compareScreens(screen, fresh, { isOffline = false, isPartial = 
     const expected = fresh.chats[key];
     const isLive = chat.isOpen && !isOffline;
     yield* compareFields(key, chat.row, expected.row);
+    if (excused?.has(key)) {
+      continue;
+    }
     const options = { isLive: false, all: expected.messages };
+    // Outside the list, only an open chat learns of new messages.
+    const findShown = () => expected.messages.find((each) => each.messageSeq === chat.lastMessage?.messageSeq);
+    const lastMessage = isLive || expected.firstSeq ? expected.lastMessage : findShown();
     if (chat.lastMessage || !isPartial || !expected.isLastHidden) {
-      yield* compareMessage(`${key}, preview`, chat.lastMessage, expected.lastMessage, options);
+      yield* compareMessage(`${key}, preview`, chat.lastMessage, lastMessage, options);
     }
     yield* compareHistory(key, chat, expected, isLive);
     if (isLive) {
@@ -106,11 +120,12 @@ export function* compareScreens(screen, fresh, { isOffline = false, isPartial = 
   }
 }
 
-/** Yields the open chats of a screen whose newest messages an offline start lacks. */
-export function* findUnstored(offline, online) {
+/** Yields the open chats of a screen whose newest messages an offline start lacks. Deleted ones are never stored. */
+export function* findUnstored(offline, online, fresh) {
   for (const [key, { isOpen, hasNewer, messages }] of Object.entries(online.chats)) {
     const stored = seqsOf(offline.chats[key]?.messages ?? []);
-    const missing = seqsOf(messages.slice(-STORED_COUNT)).filter((seq) => !stored.includes(seq));
+    const isMissing = (seq) => !stored.includes(seq) && seq >= (fresh.chats[key].firstSeq ?? 0);
+    const missing = seqsOf(messages.slice(-STORED_COUNT)).filter(isMissing);
     if (isOpen && !hasNewer && offline.chats[key] && missing.length > 0) {
       yield `${key} lacks the messages [${missing}]`;
     }

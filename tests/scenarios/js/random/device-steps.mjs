@@ -2,6 +2,7 @@
  * The steps on a device, by subject. Each has a weight and a function.
  * The function gets the choices of `takeStep` in main.mjs, and may return further choices for the log.
  */
+import { setTimeout as sleep } from "node:timers/promises";
 import { ledger } from "./ledger.mjs";
 import { OTHERS, partnerOf, STEADY, USERS } from "./world.mjs";
 
@@ -9,14 +10,22 @@ export function createContent({ dice, number }, word = "step") {
   return { type: 1, content: `${word} ${number}`, mention: { uids: [dice.pick([...USERS, "x", "y", "z"])] } };
 }
 
-function createMessage(step, word) {
-  const { device, dice, chat, number } = step;
-  const clientMsgNo = `message-${number}`;
+function createMessage(step, word, clientMsgNo = `message-${step.number}`) {
+  const { device, dice, chat } = step;
   ledger.onSend(device, chat, clientMsgNo);
   return { chat, clientMsgNo, content: createContent(step, word), share: dice.share(), isReply: dice.chance(0.25) };
 }
 
 const send = (word) => (step) => step.device.run("send", createMessage(step, word));
+
+/** The reply is stored before its original has a seq, and the page may end before it is stored again. */
+async function replyAndLeave(step) {
+  const { device, dice, number } = step;
+  await device.run("send", createMessage(step));
+  await device.run("send", { ...createMessage(step, "reply", `reply-${number}`), isReply: true });
+  await sleep(dice.below(60));
+  await device.leave();
+}
 
 /** Returns a step that runs one of the app's ACTIONS. choose: returns further fields. */
 function act(name, choose = () => ({})) {
@@ -97,6 +106,7 @@ export const DEVICE_STEPS = {
   pages: {
     leave: [3, ({ device }) => device.leave()],
     sendAndLeave: [2, (step) => step.device.leave(createMessage(step))],
+    replyAndLeave: [1, replyAndLeave],
   },
   storage: {
     fillStorage: [1, fillStorage],

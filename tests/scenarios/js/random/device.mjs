@@ -9,6 +9,16 @@ import { ContextPlatform } from "./platforms.mjs";
 const SECRET = process.env.WUKONG_SECRET;
 const SLOW_DELAY_MS = 40;
 
+/** Returns the address of a backend at which this user is logged in. */
+export function serveBackend(uid, wsUrl) {
+  const options = { authenticate: () => uid, wsUrl, grants: GRANTS, tokenSecret: SECRET, onError() {} };
+  const handler = createHandler(api, options);
+  return listen((request, response) => {
+    response.setHeader("Access-Control-Allow-Origin", "*").setHeader("Access-Control-Allow-Headers", "*");
+    return request.method === "OPTIONS" ? response.end() : handler(request, response);
+  });
+}
+
 export class Device {
   /** "good", "slow", "stalled" or "cut" */
   network = "good";
@@ -18,48 +28,48 @@ export class Device {
   hasStorageFailed = false;
   /** Undefined while no page is open. received: its events "message" since `lastSync`. */
   page;
-  #settings;
+  /** `isForwarded`, `firstNode`, and those of App. Change them only while no page is open. */
+  settings;
+  /** The chats in which a rollback has lost changes while this device showed no lost message. */
+  chatsWithLostChanges = new Set();
 
-  /** settings: `isForwarded`, `firstNode`, and those of App. */
   constructor(name, uid, settings, platform = new ContextPlatform()) {
     this.name = name;
     this.uid = uid;
     this.platform = platform;
-    this.#settings = settings;
+    this.settings = settings;
   }
 
   get isListening() {
-    return this.#settings.isListening;
+    return this.settings.isListening;
   }
 
   get chatCount() {
-    return this.#settings.options.chatCount;
+    return this.settings.options.chatCount;
+  }
+
+  get keepsDeleted() {
+    return Boolean(this.settings.isForwarded) && !this.settings.options.hideDeleted;
   }
 
   /** start: the ledger's `generation`, and the last `seqs` of the chats before the page. */
   async start(openChats = [], start = undefined) {
     const page = { link: new Link(), received: [], start, lastSync: undefined };
-    const options = { ...this.#settings.options, ...(await this.#createLogin(page.link)), uid: this.uid };
+    const options = { ...this.settings.options, ...(await this.#createLogin(page.link)), uid: this.uid };
     this.page = page;
     this.setNetwork(this.network);
     const report = (text) => ledger.observe(this, page, JSON.parse(text));
     const { name, roomBytes } = this;
-    await this.platform.start({ ...this.#settings, name, options, openChats, roomBytes }, report);
+    await this.platform.start({ ...this.settings, name, options, openChats, roomBytes }, report);
   }
 
   async #createLogin(link) {
-    const { isForwarded, firstNode = 0 } = this.#settings;
+    const { isForwarded, firstNode = 0 } = this.settings;
     const urls = await Promise.all(NODES.map((_, index) => link.route(NODES[(firstNode + index) % NODES.length])));
     if (!isForwarded) {
       return { url: urls, token: await signToken(SECRET, this.uid) };
     }
-    const options = { authenticate: () => this.uid, wsUrl: urls, grants: GRANTS, tokenSecret: SECRET, onError() {} };
-    const handler = createHandler(api, options);
-    const backend = await listen((request, response) => {
-      response.setHeader("Access-Control-Allow-Origin", "*").setHeader("Access-Control-Allow-Headers", "*");
-      return request.method === "OPTIONS" ? response.end() : handler(request, response);
-    });
-    return { backend: await link.route(backend), hideDeleted: true };
+    return { backend: await link.route(await serveBackend(this.uid, urls)) };
   }
 
   run(command, fields) {
@@ -98,12 +108,13 @@ export class Device {
   async evict() {
     this.hasStorageFailed = true;
     await this.platform.evict();
+    ledger.onEvicted(this);
   }
 
   /** Returns a device without a network that has a copy of the storage, so that a check does not change the original. */
   async copyOffline() {
     const platform = new ContextPlatform({ entries: await this.run("copyStorage") });
-    const copy = new Device(`${this.name} offline`, this.uid, { ...this.#settings, isForwarded: false }, platform);
+    const copy = new Device(`${this.name} offline`, this.uid, { ...this.settings, isForwarded: false }, platform);
     copy.setNetwork("cut");
     return copy;
   }

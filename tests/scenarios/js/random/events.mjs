@@ -4,7 +4,7 @@ import { ledger } from "./ledger.mjs";
 
 /** Yields a problem unless each message of other users has come once and in order, and none from before the page. */
 export function* checkEvents({ uid, page, isListening }, fresh) {
-  for (const [chat, { messages }] of isListening ? Object.entries(fresh.chats) : []) {
+  for (const [chat, { messages, firstSeq }] of isListening ? Object.entries(fresh.chats) : []) {
     const received = page.received.filter((each) => each.chat === chat);
     const seqs = received.map((each) => each.messageSeq);
     const hasLeft = ledger.leftGroups.has(`${uid} ${chat}`);
@@ -20,7 +20,8 @@ export function* checkEvents({ uid, page, isListening }, fresh) {
     const isSynced = lastSync.generation === ledger.generation;
     for (const { messageSeq, messageId, fromUid } of hasLeft ? [] : messages) {
       const isNew = isSynced ? messageSeq > (lastSync.seqs[chat] ?? 0) : ledger.isOfPresentData(messageId);
-      const isDue = isNew && fromUid !== uid && !ledger.blockedUids.has(fromUid);
+      // The user has deleted the messages before `firstSeq`, and all of a chat that is not listed.
+      const isDue = isNew && messageSeq >= firstSeq && fromUid !== uid && !ledger.blockedUids.has(fromUid);
       if (isDue && !received.some((each) => each.messageId === messageId)) {
         yield `${chat} has not delivered message ${messageSeq}`;
       }

@@ -18,7 +18,7 @@ class Ledger {
   hasSilentChange = false;
   /** The users who have ever been blocked. */
   blockedUids = new Set();
-  /** The uid and the chat, for each removal of a user from a group. */
+  /** The uid and the chat, for each removal of a user from a group, and for each entry of a denylist. */
   leftGroups = new Set();
   /** By number, each message that a user has sent, in their order. */
   #messages = new Map();
@@ -57,6 +57,9 @@ class Ledger {
     } else if (type === "failed") {
       const message = this.#messages.get(clientMsgNo);
       message.hasFailed ||= message.device === device;
+    } else if (type === "waiting") {
+      const message = this.#messages.get(clientMsgNo);
+      message.page = page === message.device.page ? page : message.page;
     } else if (type === "streamed") {
       const { drafts } = this.streams.get(clientMsgNo);
       if (!drafts.some((draft) => draft.startsWith(text))) {
@@ -70,8 +73,16 @@ class Ledger {
   onSend(device, chat, clientMsgNo) {
     const channel = toStoredFields(chat, device.uid).channel_id;
     // Only a page that has synced with this installation is sure to know it.
-    const installation = device.page.lastSync?.installation === this.installation ? this.installation : undefined;
-    this.#messages.set(clientMsgNo, { device, channel, installation, hasFailed: false, mayBeLost: false });
+    const { page } = device;
+    const installation = page.lastSync?.installation === this.installation ? this.installation : undefined;
+    this.#messages.set(clientMsgNo, { device, page, channel, installation, hasFailed: false, mayBeLost: false });
+  }
+
+  /** A message that the present page has not loaded yet has existed only in the storage. */
+  onEvicted(device) {
+    for (const message of this.#messages.values()) {
+      message.mayBeLost ||= message.device === device && message.page !== device.page;
+    }
   }
 
   /** A message that the storage has refused or lost exists only in its page. */

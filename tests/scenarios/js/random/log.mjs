@@ -1,9 +1,10 @@
-/** The lines that a failed run prints: its steps, and with TRACE=1 the traffic of the devices that run in Node. */
+/** The lines that a failed run prints: its steps, and with TRACE=1 the traffic and storages of the devices that run in Node. */
 import { WebSocket } from "./environment.mjs";
 
 export const log = [];
+const { fetch } = globalThis;
 
-function trace(name, text) {
+export function trace(name, text) {
   if (process.env.TRACE) {
     log.push(`  ${Math.round(performance.now())} ${name} ${text}`);
   }

@@ -11,8 +11,9 @@ import { hashTraffic, input, OWNS_SERVER, startHook } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
 import { drawSize, LIMITS } from "./limits.mjs";
 import { log } from "./log.mjs";
+import { OPERATOR_STEPS } from "./operator-steps.mjs";
 import { ChromiumPlatform, ContextPlatform, closeBrowser, MiniProgramPlatform } from "./platforms.mjs";
-import { BACK_END_STEPS, OPERATOR_STEPS, writeDuringOutage } from "./server-steps.mjs";
+import { BACK_END_STEPS, writeDuringOutage } from "./server-steps.mjs";
 import { checkWholeHistory, syncAndCheck } from "./sync.mjs";
 import { chatsOf, createGroups, USERS } from "./world.mjs";
 
@@ -21,25 +22,35 @@ const ROUNDS_COUNT = 5;
 const ROUND_STEPS_COUNT = 50;
 const FAILOVER_STEPS_LIMIT_COUNT = 600;
 const FAILOVER_PAUSE_MS = 30;
+/** An update of the app gives a page other options than those with which the storage was written. */
+const UPDATE_PROBABILITY = 0.25;
 const RUN_LIMIT_MS = 270_000;
 
 let stepsCount = 0;
 
-function createDevice(uid, index) {
-  const dice = new Dice(`${SEED} device ${index}`);
+/** keepsDeleted: the app shows the messages from before the deletion of a chat, which needs a backend. */
+function drawSettings(dice, keepsDeleted) {
+  const isForwarded = dice.chance(0.25) || keepsDeleted;
   const options = {
     pageCount: drawSize(dice),
     // The build for WeChat keeps its limits, so it would correct the unread count of a short list only after 30 seconds.
     chatCount: OWNS_SERVER && !process.env.MINI_PROGRAM && dice.chance(0.5) ? drawSize(dice) : undefined,
     previewBytes: dice.pick([20, undefined]),
     keepFailed: dice.chance(0.7),
+    hideDeleted: isForwarded ? !keepsDeleted : dice.chance(0.5),
   };
-  const settings = { options, isForwarded: dice.chance(0.35), isListening: dice.chance(0.7), firstNode: index };
+  return { options, isForwarded, isListening: dice.chance(0.7), firstNode: dice.below(3), hasStorage: true };
+}
+
+function createDevice(uid, index) {
+  const dice = new Dice(`${SEED} device ${index}`);
+  const settings = drawSettings(dice, dice.chance(0.2));
   const isBrowser = "WUKONG_BROWSER" in process.env && uid === USERS[0];
   const Platform = process.env.MINI_PROGRAM ? MiniProgramPlatform : ContextPlatform;
-  const platform = isBrowser ? new ChromiumPlatform() : new Platform({ delayMs: dice.pick([0, 1, 5]) });
-  log.push(`${uid}${index}: ${platform.constructor.name} ${JSON.stringify(settings)}`);
-  return new Device(`${uid}${index}`, uid, { ...settings, hasStorage: true }, platform);
+  const delayMs = dice.pick([0, 1, 5, 25]);
+  const platform = isBrowser ? new ChromiumPlatform() : new Platform({ delayMs });
+  log.push(`${uid}${index}: ${platform.constructor.name}, whose storage takes ${delayMs} ms`);
+  return new Device(`${uid}${index}`, uid, settings, platform);
 }
 
 /**
@@ -59,7 +70,10 @@ function chooseSteps() {
 
 async function startPage(device, dice) {
   const openChats = chatsOf(device.uid).filter(() => dice.chance(0.4));
-  log.push(`${device.name} starts a page with [${openChats}]`);
+  if (dice.chance(UPDATE_PROBABILITY)) {
+    device.settings = drawSettings(dice, device.keepsDeleted);
+  }
+  log.push(`${device.name} starts a page with [${openChats}] and ${JSON.stringify(device.settings)}`);
   const seqs = OWNS_SERVER && device.isListening ? await ledger.readLastSeqs(device.uid) : {};
   await device.start(openChats, { generation: ledger.generation, seqs });
 }

@@ -1,18 +1,16 @@
 /** The new device with which the others are compared. The server's own answers check it, since all share one client. */
-import { api, until } from "../setup.mjs";
-import { GRANTS } from "../ways.mjs";
+import { until } from "../setup.mjs";
 import { compareFields, compareScreens } from "./compare.mjs";
 import { Device } from "./device.mjs";
-import { allChatsOf, GROUPS, toFields } from "./world.mjs";
+import { allChatsOf, call, GROUPS, toFields } from "./world.mjs";
 
-const call = (uid, name, body = {}) => api.userCall({ uid, call: name, body, grants: GRANTS }, { raw: true });
 const decode = (base64) => Buffer.from(base64, "base64").toString();
 
-async function readHistory(uid, chat) {
+async function readHistory({ uid, keepsDeleted }, chat) {
   const rows = [];
   for (let hasMore = true; hasMore; ) {
     const above = rows.at(-1)?.message_seq ?? 0;
-    const page = await call(uid, "history", { ...toFields(chat), above, limit: 100, hide_deleted: true });
+    const page = await call(uid, "history", { ...toFields(chat), above, limit: 100, hide_deleted: !keepsDeleted });
     rows.push(...page.messages);
     hasMore = page.more;
   }
@@ -56,8 +54,9 @@ function* compareChat(key, chat, entry, rows, isShown) {
   }
 }
 
-/** Also notes in the screen the order of the server's list, and in each chat whether a blocked user has written its last message. */
-async function compareWithServer(uid, screen) {
+/** Also notes in the screen what it cannot show: `serverList`, and each listed chat's `isLastHidden` and `firstSeq`. */
+async function compareWithServer(device, screen) {
+  const { uid } = device;
   const entries = await readEntries(uid);
   const { uids: blocked } = await call(uid, "blocked");
   const keys = entries.map((entry) => `${entry.channel_type}:${entry.channel_id}`);
@@ -68,14 +67,15 @@ async function compareWithServer(uid, screen) {
   for (const [index, key] of keys.entries()) {
     const isShown = (sender) => !(GROUPS.includes(key) && blocked.includes(sender));
     screen.chats[key].isLastHidden = !isShown(entries[index].message?.from_uid);
-    problems.push(...compareChat(key, screen.chats[key], entries[index], await readHistory(uid, key), isShown));
+    screen.chats[key].firstSeq = entries[index].first_seq;
+    problems.push(...compareChat(key, screen.chats[key], entries[index], await readHistory(device, key), isShown));
   }
   return problems;
 }
 
 /** Returns the screen of a new device that has loaded everything, and the problems of that device itself. */
-export async function readNewDevice(uid) {
-  const device = new Device(`new device of ${uid}`, uid, { options: { pageCount: 100 } });
+export async function readNewDevice({ uid, keepsDeleted }) {
+  const device = new Device(`new device of ${uid}`, uid, { options: { pageCount: 100 }, isForwarded: keepsDeleted });
   const refresh = () => until(() => device.run("call", { method: "refresh" }));
   await device.start();
   await until(async () => (await device.run("describe")).state === "connected");
@@ -89,7 +89,7 @@ export async function readNewDevice(uid) {
   const screen = { ...opened, list: opened.list.filter((key) => closed.list.includes(key)) };
   const problems = [
     ...[...compareScreens(closed, screen)].map((each) => `${device.name}, before it opens its chats: ${each}`),
-    ...(await compareWithServer(uid, screen)).map((each) => `${device.name}, against the server: ${each}`),
+    ...(await compareWithServer(device, screen)).map((each) => `${device.name}, against the server: ${each}`),
   ];
   return { screen, problems };
 }

@@ -13,7 +13,7 @@ import { listen } from "../setup.mjs";
 import { createEngine, WeChat } from "../wechat.mjs";
 import { OWNS_SERVER } from "./environment.mjs";
 import { shrinkLimits } from "./limits.mjs";
-import { createNetworkGlobals } from "./log.mjs";
+import { createNetworkGlobals, trace } from "./log.mjs";
 
 const PACKAGE = resolve(process.env.WUKONG_PACKAGE ?? "node_modules/wukong-im-client");
 
@@ -77,7 +77,7 @@ export class ContextPlatform {
   }
 
   start(settings, report) {
-    const page = { hasLeft: false };
+    const page = { name: settings.name, hasLeft: false };
     const untilLeft = (action) => (value) => page.hasLeft || action(value);
     const context = createContext({
       ...GLOBALS,
@@ -100,11 +100,19 @@ export class ContextPlatform {
       this.#storageQueue = this.#storageQueue.then(() => this.#delayMs && sleep(this.#delayMs)).then(operation);
       return this.#storageQueue;
     };
+    const write = (key, text) => {
+      trace(page.name, `stores ${key} ${text?.replaceAll("\n", " ")}`);
+      if (text === undefined) {
+        this.#values.delete(key);
+      } else {
+        this.#values.set(key, text);
+      }
+    };
     return {
       getAllKeys: () => request(() => [...this.#values.keys()]),
       getItem: (key) => request(() => this.#values.get(key) ?? null),
-      setItem: (key, text) => request(() => void this.#values.set(key, text)),
-      removeItem: (key) => request(() => void this.#values.delete(key)),
+      setItem: (key, text) => request(() => write(key, text)),
+      removeItem: (key) => request(() => write(key)),
     };
   }
 

@@ -1,31 +1,16 @@
-/** The steps of the back end, its bots and the operator, in the form of device-steps.mjs. */
+/** The steps of the back end and its bots, in the form of device-steps.mjs. */
 import { setTimeout as sleep } from "node:timers/promises";
 import { api } from "../setup.mjs";
 import { person } from "../ways.mjs";
 import { bot } from "./bot.mjs";
 import { createContent } from "./device-steps.mjs";
-import { askOperator } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
 import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
-import { catchUp } from "./sync.mjs";
-import {
-  CHANGING_GROUPS,
-  chatsOf,
-  createGroups,
-  GROUPS,
-  OTHERS,
-  STEADY,
-  strangers,
-  toFields,
-  toStoredFields,
-  USERS,
-} from "./world.mjs";
+import { CHANGING_GROUPS, GROUPS, OTHERS, STEADY, strangers, toFields, toStoredFields, USERS } from "./world.mjs";
 
 const OPEN_STREAMS_LIMIT_COUNT = 2;
 const STRANGERS_LIMIT_COUNT = 10;
-const openStreams = new Set();
-/** The request to the operator that returns the server to its last backup or disk snapshot. */
-let wayBack;
+export const openStreams = new Set();
 
 // -- messages
 
@@ -35,7 +20,7 @@ function chooseSender({ dice, chat, device }) {
     : { ...person(device.uid), from_uid: "robot" };
 }
 
-async function post(step, count) {
+export async function post(step, count) {
   const sender = chooseSender(step);
   const body = { ...sender, payload: createContent(step), header: { red_dot: 1 } };
   await Promise.all(Array.from({ length: count }, () => api.messageSend(body)));
@@ -148,11 +133,14 @@ function changeGroup(route, choose) {
 const subscribers = ({ device }) => ({ subscribers: [device.uid] });
 const uids = ({ device }) => ({ uids: [device.uid] });
 
-async function removeMember(step) {
-  const chat = step.dice.pick(CHANGING_GROUPS);
-  ledger.leftGroups.add(`${step.device.uid} ${chat}`);
-  await api.channelSubscriberRemove({ ...toFields(chat), ...subscribers(step) });
-  return chat;
+/** As `changeGroup`, for a route that takes the group out of the user's list. */
+function shutOut(route, choose) {
+  return async (step) => {
+    const chat = step.dice.pick(CHANGING_GROUPS);
+    ledger.leftGroups.add(`${step.device.uid} ${chat}`);
+    await api[route]({ ...toFields(chat), ...choose(step) });
+    return chat;
+  };
 }
 
 function chooseRule({ dice }) {
@@ -160,74 +148,6 @@ function chooseRule({ dice }) {
   const history = dice.pick(["all", "joined"]);
   const edit_seconds = dice.pick([0, null]);
   return dice.pick([{ history }, { history }, { post: who }, { pin: who }, { mention_all: who }, { edit_seconds }]);
-}
-
-// -- the operator
-
-async function whileCutOff(devices, action) {
-  for (const device of devices) {
-    device.page?.link.cut();
-  }
-  try {
-    await action();
-  } finally {
-    for (const device of devices) {
-      device.setNetwork(device.network);
-    }
-  }
-}
-
-/** Replaces the server's data. The networks are cut meanwhile, so that the ledger sees each acknowledged message. */
-function replaceData(devices, replace) {
-  return whileCutOff(devices, async () => {
-    await ledger.readAllChannels();
-    ledger.onDataReplaced();
-    openStreams.clear();
-    wayBack = undefined;
-    await replace();
-  });
-}
-
-/** Each chat then gets a message to lose, because without a new epoch, only lost messages reveal lost changes. */
-async function takeSnapshot() {
-  await askOperator("take_snapshot");
-  // Rules and mutes don't stop the system account, and a block stops only one of two users.
-  const people = [...USERS, "robot"];
-  const pairs = people.flatMap((to) =>
-    people.filter((uid) => uid !== to).map((uid) => ({ ...person(to), from_uid: uid })),
-  );
-  const send = (fields) => api.messageSend({ ...fields, payload: "after the snapshot" });
-  await Promise.allSettled([...GROUPS.map(toFields), ...pairs].map(send));
-}
-
-/** Copies the server's data, or returns to that copy. New messages then reuse seqs before the devices are back. */
-async function copyOrReturn(step) {
-  const { devices, dice } = step;
-  const request = wayBack;
-  if (request) {
-    await replaceData(devices, async () => {
-      // The ids in a bot's positions are rounded up to a second.
-      await Promise.all([askOperator(request), sleep(1_000)]);
-      for (const chat of chatsOf(step.device.uid)) {
-        await post({ ...step, chat }, dice.pick([0, 1, 2, 3, 8]));
-      }
-    });
-  } else if (dice.chance(0.4)) {
-    await askOperator("back_up");
-    wayBack = "restore";
-  } else {
-    await whileCutOff(devices, takeSnapshot);
-    // Otherwise, a device could read a later change, and be cut off before it has read one of these messages.
-    await catchUp(devices.filter((device) => device.page));
-    wayBack = "roll_back";
-  }
-  return request ?? `copy for ${wayBack}`;
-}
-
-async function install(dice) {
-  await askOperator("install");
-  await createGroups(dice);
-  ledger.installation++;
 }
 
 export const BACK_END_STEPS = {
@@ -247,8 +167,12 @@ export const BACK_END_STEPS = {
   },
   bot: { stopOrStartBot: [1, () => bot.stopOrStart()] },
   members: {
-    removeMember: [1, removeMember],
+    removeMember: [1, shutOut("channelSubscriberRemove", subscribers)],
     addMember: [3, changeGroup("channelSubscriberAdd", subscribers)],
+  },
+  denylist: {
+    deny: [0.5, shutOut("channelBlacklistAdd", uids)],
+    allow: [2, changeGroup("channelBlacklistRemove", uids)],
   },
   roles: {
     addModerator: [1, changeGroup("channelModeratorAdd", uids)],
@@ -258,9 +182,4 @@ export const BACK_END_STEPS = {
     mute: [0.5, changeGroup("userMute", ({ device, dice }) => ({ uid: device.uid, seconds: dice.pick([0, 3_600]) }))],
     unmute: [1, changeGroup("userUnmute", ({ device }) => ({ uid: device.uid }))],
   },
-};
-
-export const OPERATOR_STEPS = {
-  backups: { copyOrReturn: [2, copyOrReturn] },
-  installations: { install: [0.3, ({ devices, dice }) => replaceData(devices, () => install(dice))] },
 };

@@ -6,20 +6,22 @@ import { checkEvents } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
 import { log } from "./log.mjs";
 import { readNewDevice } from "./new-device.mjs";
+import { ChromiumPlatform } from "./platforms.mjs";
 import { allChatsOf } from "./world.mjs";
 
 const SETTLE_MS = Number(process.env.SETTLE_MS ?? 30_000);
 const FIRST_PAUSE_MS = 50;
 const PAUSE_LIMIT_MS = 2_000;
 /** A page cannot see all actions of its predecessor, so the server may change after a new device has read it. */
-const STALE_AFTER_MS = 400;
+const STALE_AFTER_MS = 1_600;
 
-/** By uid, the result of `readNewDevice` in this sync. */
+/** The results of `readNewDevice` in this sync. */
 const newDevices = new Map();
 
-async function getNewDevice(uid) {
-  newDevices.set(uid, newDevices.get(uid) ?? readNewDevice(uid));
-  return newDevices.get(uid);
+async function getNewDevice(device) {
+  const key = `${device.uid} ${device.keepsDeleted}`;
+  newDevices.set(key, newDevices.get(key) ?? readNewDevice(device));
+  return newDevices.get(key);
 }
 
 /** Repeats a check of all devices until it returns no problems. Throws those that remain. */
@@ -71,14 +73,15 @@ async function refresh(device) {
 
 /** chatCount: the number of chats at the top of the list that the device must have. Default: all that its option allows */
 async function checkScreen(device, chatCount = device.chatCount) {
-  const { screen: fresh, problems } = await getNewDevice(device.uid);
+  const { screen: fresh, problems } = await getNewDevice(device);
   await device.run("discardFailed");
   const screen = await device.run("describe");
-  return [...compareScreens(screen, fresh, { chatCount }), ...checkEvents(device, fresh), ...problems];
+  const options = { chatCount, excused: device.chatsWithLostChanges };
+  return [...compareScreens(screen, fresh, options), ...checkEvents(device, fresh), ...problems];
 }
 
 async function checkOfflineStart(device) {
-  const { screen: fresh } = await getNewDevice(device.uid);
+  const { screen: fresh } = await getNewDevice(device);
   const copy = await device.copyOffline();
   await copy.start();
   await nextTurn();
@@ -88,8 +91,14 @@ async function checkOfflineStart(device) {
   const screen = await copy.run("describe");
   await copy.leave();
   const isPartial = device.roomBytes !== undefined;
-  const unstored = isPartial ? [] : findUnstored(screen, await device.run("describe"));
-  return [...compareScreens(screen, fresh, { isOffline: true, isPartial, chatCount: device.chatCount }), ...unstored];
+  const unstored = isPartial ? [] : findUnstored(screen, await device.run("describe"), fresh);
+  const options = { isOffline: true, isPartial, chatCount: device.chatCount, excused: device.chatsWithLostChanges };
+  const problems = [...compareScreens(screen, fresh, options), ...unstored];
+  if (problems.length > 0 && device.hasStorageFailed && device.platform instanceof ChromiumPlatform) {
+    // Chromium leaves writes hanging at an eviction, and their timeout halves the copy until the next full sync.
+    await refresh(device);
+  }
+  return problems;
 }
 
 async function noteSync(device) {
@@ -100,19 +109,6 @@ async function noteSync(device) {
     page.received = [];
   }
   device.hasStorageFailed = device.roomBytes !== undefined;
-}
-
-/** Lets each device read the newest messages, whatever the state of its network. devices: those that have a page. */
-export async function catchUp(devices) {
-  const networks = devices.map((device) => device.network);
-  for (const device of devices) {
-    device.setNetwork("good");
-    await device.run("call", { method: "resume" });
-  }
-  await settle(devices, "catch-up", refresh);
-  for (const [index, device] of devices.entries()) {
-    device.setNetwork(networks[index]);
-  }
 }
 
 /** devices: those that have a page. The checks open no chat on them, because that would repair what is stale. */

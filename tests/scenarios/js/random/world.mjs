@@ -1,6 +1,7 @@
 /** The users and chats of a run. */
 import { GROUP, PERSON } from "wukong-im-client";
 import { api } from "../setup.mjs";
+import { GRANTS } from "../ways.mjs";
 
 /** These users have devices. The back end writes for the others. */
 export const USERS = ["ada", "bo"];
@@ -15,6 +16,9 @@ export const chatsOf = (uid) => [...GROUPS, `${PERSON}:${partnerOf(uid)}`, `${PE
 /** By user, the uids of the strangers who have begun a chat with them during the run. */
 export const strangers = Object.fromEntries(USERS.map((uid) => [uid, new Set()]));
 export const allChatsOf = (uid) => [...chatsOf(uid), ...[...strangers[uid]].map((each) => `${PERSON}:${each}`)];
+
+/** Makes a user's call through the API. */
+export const call = (uid, name, body = {}) => api.userCall({ uid, call: name, body, grants: GRANTS }, { raw: true });
 
 export function toFields(chat) {
   const [type, id] = chat.split(":");

@@ -32,7 +32,11 @@ let isRunning = false;
 
 export function runAt(atMs, action) {
   const timer = { atMs, action, ref: () => timer, unref: () => timer };
-  timers.splice(timers.findLastIndex((each) => each.atMs > atMs) + 1, 0, timer);
+  let index = timers.length;
+  while (index > 0 && timers[index - 1].atMs <= atMs) {
+    index--;
+  }
+  timers.splice(index, 0, timer);
   if (!isRunning) {
     isRunning = true;
     void run();
@@ -44,9 +48,6 @@ export function runAt(atMs, action) {
 async function run() {
   for (;;) {
     await nextTurn();
-    while (!timers.at(-1).action) {
-      timers.pop();
-    }
     const { atMs } = timers.at(-1);
     if (events.length > 0 || serverDueMs <= atMs) {
       runServer(atMs);
@@ -104,7 +105,7 @@ function read(sizeBytes) {
 const random = createRandom("globals");
 
 globalThis.setTimeout = (action, delayMs) => runAt(nowMs + Math.max(1, Math.ceil(delayMs || 0)), action);
-globalThis.clearTimeout = (timer) => Object.assign(timer ?? {}, { action: undefined });
+globalThis.clearTimeout = (timer) => timers.includes(timer) && timers.splice(timers.indexOf(timer), 1);
 timerPromises.setTimeout = (delayMs) => new Promise((resolve) => setTimeout(resolve, delayMs));
 timerPromises.setImmediate = () => new Promise((resolve) => runAt(nowMs, resolve));
 performance.now = () => nowMs;
@@ -116,7 +117,11 @@ Object.defineProperty(globalThis, "crypto", {
       importKey: async (_, secret) => secret,
       sign: async (_, secret, text) => createHmac("sha256", secret).update(text).digest(),
     },
-    getRandomValues: (bytes) => Object.assign(bytes, Array.from(bytes, () => random() * 256)),
+    getRandomValues: (bytes) =>
+      Object.assign(
+        bytes,
+        Array.from(bytes, () => random() * 256),
+      ),
     randomUUID: () => `${random()}${random()}`,
   },
 });

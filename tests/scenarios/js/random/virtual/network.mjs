@@ -87,7 +87,9 @@ class Connection {
   }
 
   send(kind, data) {
-    this.#carry(this.#up, () => (handlers.has(this.#host) ? this.#serve(data) : sendToServer(this.#number, kind, data)));
+    this.#carry(this.#up, () =>
+      handlers.has(this.#host) ? this.#serve(data) : sendToServer(this.#number, kind, data),
+    );
   }
 
   reset() {
