@@ -158,6 +158,26 @@ pageTest("an @ suggests recent senders and members, and a pick becomes a mention
   assert.deepEqual([content, mention.uids, page.listCalls("members").length], ["a@ @Dan @Bob", ["dan2", "bob"], 1]);
 });
 
+pageTest("an @ inside a word of any script with spaces suggests and mentions nobody", async (page, world, team) => {
+  team.store("hi");
+  world.answers.members = () => ({ uids: [], next: "", count: 3 });
+  await page.open();
+  for (const [before, isMention] of [
+    ...["josé", "jose\u0301", "иван", "संजू", "ann_"].map((word) => [word, false]),
+    ...["你好", "こんにちは", "สวัสดี", "❤️", "(", "hi,"].map((word) => [word, true]),
+  ]) {
+    await page.type(`${before}@bob`);
+    assert.deepEqual(page.read('[role="option"]'), isMention ? ["Bob"] : [], before);
+    await page.type(" ");
+    await page.press("Enter");
+    assert.deepEqual(
+      JSON.parse(Buffer.from(team.rows.at(-1).payload, "base64")).mention?.uids,
+      isMention ? ["bob"] : undefined,
+      before,
+    );
+  }
+});
+
 pageTest("the rules decide on @all, and a chat of two suggests the other", async (page, world, team) => {
   team.store("hi");
   addPerson(world, "cora");

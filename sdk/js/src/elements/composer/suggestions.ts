@@ -3,7 +3,7 @@ import type { Chat } from "../../wukong-client.js";
 import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { type Child, h, type Props, type VNode } from "../dom.js";
-import { EVERYBODY } from "../text-model/mentions.js";
+import { EVERYBODY, MENTION_SIGN } from "../text-model/mentions.js";
 import { isWeakMention } from "../text-model/name-ranks.js";
 import { getDraft } from "./draft.js";
 import type { FieldState } from "./keys.js";
@@ -12,7 +12,7 @@ import { replaceSpan, writeMention } from "./writing.js";
 
 const SHOWN_LIMIT_COUNT = 5;
 /** It may have spaces inside, because many users can share a first name. */
-const QUERY = /(?<![\w/])@(?! )((?:[^\s@]| ){0,40})(?<! )$/;
+const QUERY = new RegExp(String.raw`(?<!/)${MENTION_SIGN}(?! )((?:[^\s@]| ){0,40})(?<! )$`, "u");
 
 export class Suggestions {
   #context: Context;

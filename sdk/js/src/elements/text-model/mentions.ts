@@ -17,6 +17,9 @@ const SIGNS_LIMIT_COUNT = 1000;
 const NAME_LIMIT_CHARS = 256;
 const WORD_START = /^[-.]?[\p{L}\p{N}\p{M}_]/u;
 
+/** An "@" that does not continue a word, as that of an e-mail address does. A script without spaces needs no gap. */
+export const MENTION_SIGN = String.raw`(?<!(?!${UNSPACED_LETTER.source})[\p{L}\p{N}_]\p{M}{0,4})@`;
+
 /** Stands for all members in the place of a uid, which cannot have this character. */
 export const EVERYBODY = "@";
 
@@ -86,7 +89,7 @@ export function indexNames(uids: Iterable<string>, nameOf: (uid: string) => stri
 function findNames(text: string, names: Names): (Span & { uids: readonly string[] })[] {
   const lengths = [...new Set([...names.keys()].map((name) => name.length + 1))].sort((a, b) => b - a);
   const addresses = findAddresses(text);
-  const sign = /(?<!\w)@/g;
+  const sign = new RegExp(MENTION_SIGN, "gu");
   const found = [];
   for (let count = 0; count < SIGNS_LIMIT_COUNT && found.length < MENTIONS_LIMIT_COUNT; count++) {
     const offset = sign.exec(text)?.index;
