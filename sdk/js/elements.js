@@ -1422,6 +1422,7 @@ var MENTIONS_LIMIT_COUNT = 100;
 var SIGNS_LIMIT_COUNT = 1e3;
 var NAME_LIMIT_CHARS = 256;
 var WORD_START = /^[-.]?[\p{L}\p{N}\p{M}_]/u;
+var MENTION_SIGN = String.raw`(?<!(?!${UNSPACED_LETTER.source})[\p{L}\p{N}_]\p{M}{0,4})@`;
 var EVERYBODY = "@";
 function listMentioned({ mention }) {
   const uids = Array.isArray(mention?.uids) ? mention.uids.slice(0, MENTIONS_LIMIT_COUNT) : [];
@@ -1470,7 +1471,7 @@ function indexNames(uids, nameOf) {
 function findNames(text, names) {
   const lengths = [...new Set([...names.keys()].map((name) => name.length + 1))].sort((a, b) => b - a);
   const addresses = findAddresses(text);
-  const sign = /(?<!\w)@/g;
+  const sign = new RegExp(MENTION_SIGN, "gu");
   const found = [];
   for (let count = 0; count < SIGNS_LIMIT_COUNT && found.length < MENTIONS_LIMIT_COUNT; count++) {
     const offset = sign.exec(text)?.index;
@@ -5516,7 +5517,7 @@ var Mentionable = class {
 
 // src/elements/composer/suggestions.ts
 var SHOWN_LIMIT_COUNT = 5;
-var QUERY = /(?<![\w/])@(?! )((?:[^\s@]| ){0,40})(?<! )$/;
+var QUERY = new RegExp(String.raw`(?<!/)${MENTION_SIGN}(?! )((?:[^\s@]| ){0,40})(?<! )$`, "u");
 var Suggestions = class {
   #context;
   #chat;

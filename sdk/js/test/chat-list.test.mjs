@@ -426,3 +426,18 @@ chatTest("a restore that one entry shows reaches the other entries", async (worl
   await world.pass();
   assert.deepEqual(idsOf(client), ["a"]);
 });
+
+chatTest(
+  "a chat beyond the list that was read elsewhere leaves no unread message in the total",
+  async (world, team) => {
+    for (const group of [team, world.group("newer")]) {
+      group.fill(1);
+      group.state.read_seq = 1;
+    }
+    const { client } = await world.start({ chatCount: 1 });
+    team.post("read on another device");
+    team.state.read_seq = 2;
+    await world.pass(35_000);
+    assert.equal(client.unread, 0);
+  },
+);

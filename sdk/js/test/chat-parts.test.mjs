@@ -24,9 +24,9 @@ function watchMute(mutedUntil) {
   return { mute, entry, connection, shown };
 }
 
-function createEntry(server, position, ofEntry) {
+function createEntry(server, position, ofEntry, store = { position, stamp: { firstSeq: 1 } }) {
   const changes = { ofEntry, forget: (isDropped) => isDropped() && delete changes.ofEntry };
-  return Object.assign(new ChatEntry({ position }, changes), { server });
+  return Object.assign(new ChatEntry(store, changes), { server });
 }
 
 timedTest("each typist has their own six seconds, which keep no process alive", async (clock) => {
@@ -185,17 +185,18 @@ test("an own message moves the read position only until an entry has it", () => 
 });
 
 test("a chat without an entry counts from its first delivered message that still exists", () => {
-  const entry = createEntry(undefined, 6);
+  const store = { position: 6, stamp: { firstSeq: 1 } };
+  const entry = createEntry(undefined, 6, undefined, store);
   assert.equal(entry.unread, 0);
   entry.onMessage(5, false);
   entry.onMessage(6, false);
   assert.deepEqual([entry.readSeq, entry.unread], [4, 2]);
-  entry.firstSeq = 6;
+  store.stamp = { firstSeq: 6 };
   assert.deepEqual([entry.readSeq, entry.unread], [5, 1]);
 });
 
 test("a cleared entry is like a new one", () => {
-  const entry = Object.assign(createEntry({ read_seq: 2 }, 9, { read_seq: 4 }), { preview: {}, tag: "a", firstSeq: 3 });
+  const entry = Object.assign(createEntry({ read_seq: 2 }, 9, { read_seq: 4 }), { preview: {}, tag: "a" });
   entry.onMessage(9, true);
   entry.clear();
   assert.deepEqual([entry, entry.readSeq, entry.current], [createEntry(), 0, {}]);

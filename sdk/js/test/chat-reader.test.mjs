@@ -22,12 +22,12 @@ chatTest("an open chat follows edits, reactions and pins from its cursor on", as
   const [one, two] = team.fill(3);
   team.state.read_seq = 3;
   const { chat, updated } = await world.start({ isOpen: true, listens: true });
-  for (const [index, change] of [
-    () => team.edit(one, "new"),
-    () => team.react(one, "bob", "x"),
-    () => team.pin(two),
-  ].entries()) {
-    assert.deepEqual([await world.callsOf(change), world.calls[0].cursor], [["changes"], `${index}`]);
+  for (const [change, cursor] of [
+    [() => team.edit(one, "new"), "0.0"],
+    [() => team.react(one, "bob", "x"), "1.1"],
+    [() => team.pin(two), "1.2"],
+  ]) {
+    assert.deepEqual([await world.callsOf(change), world.calls[0].cursor], [["changes"], cursor]);
   }
   assert.deepEqual([updated, chat.messages[0].reactions.length, chat.pins[0].text], [["new"], 1, "2"]);
   team.pin(two, false);
@@ -119,7 +119,7 @@ chatTest("changes, pins and single messages are read to their last page", async 
     changes: ({ updates }, { cursor }) => ({
       updates: updates.slice(0, 1),
       more: updates.length > 1,
-      next_update_cursor: `${Number(cursor) + 1}`,
+      next_update_cursor: cursor.replace(/\d+/g, (count) => Number(count) + 1),
     }),
   };
   const { chat } = await world.start({ isOpen: true });
@@ -283,6 +283,30 @@ chatTest("a refused chat is loaded with an error, until the user may read it aga
   assert.deepEqual([chat.error, textsOf(chat)], [undefined, ["1", "2"]]);
 });
 
+chatTest(
+  "a refused chat loads when the user may read it again, although it stays out of the list",
+  async (world, team) => {
+    team.fill(2);
+    team.isListed = false;
+    world.answers.history = failWith(403);
+    const { chat } = await world.start({ isOpen: true });
+    assert.ok(world.errors.splice(0).length > 0);
+    world.answers = {};
+    team.hint("chat_changed");
+    await world.pass();
+    assert.deepEqual([chat.error, textsOf(chat)], [undefined, ["1", "2"]]);
+  },
+);
+
+chatTest("an open chat without an entry causes no endless full syncs of a limited list", async (world, team) => {
+  team.isListed = false;
+  for (const id of ["older", "newer"]) {
+    world.group(id).fill(1);
+  }
+  await world.start({ isOpen: true, chatCount: 1 });
+  assert.deepEqual(await world.callsOf(() => world.pass(100_000)), []);
+});
+
 chatTest("a chat that returns to the list has the edits that it has missed outside", async (world, team) => {
   team.fill(1);
   const { chat } = await world.start({ listens: true });
@@ -296,6 +320,92 @@ chatTest("a chat that returns to the list has the edits that it has missed outsi
   team.hint("chat_changed");
   await world.pass();
   assert.deepEqual(textsOf(chat).slice(-2), ["edited", "later"]);
+});
+
+for (const [change, makeChange, expected] of [
+  ["a retention", (team) => Object.assign(team.state, { first_seq: 3 }), ["kept"]],
+  ["an edit", (team) => team.edit(team.rows[1], "edited"), ["1", "edited", "kept"]],
+]) {
+  chatTest(
+    `a chat that has read its messages outside the list follows ${change} on its return`,
+    async (world, team) => {
+      team.fill(1);
+      const { chat } = await world.start({ listens: true });
+      team.isListed = false;
+      team.hint("chat_changed");
+      await world.pass();
+      await world.whileDisconnected(() => ["expired", "kept"].map((text) => team.store(text)));
+      chat.subscribe(() => {})();
+      await world.pass();
+      world.silently(() => makeChange(team));
+      team.isListed = true;
+      team.hint("chat_changed");
+      await world.pass();
+      assert.deepEqual(textsOf(chat), expected);
+    },
+  );
+}
+
+chatTest("a first page that is older than the entry which has overtaken it is corrected", async (world, team) => {
+  const [row] = team.fill(2);
+  team.isListed = false;
+  const { chat } = await world.start({ listens: true });
+  const release = world.hold("history");
+  chat.subscribe(() => {})();
+  await world.pass();
+  world.silently(() => team.edit(row, "edited"));
+  team.isListed = true;
+  team.hint("chat_changed");
+  await world.pass();
+  await release();
+  assert.deepEqual(textsOf(chat), ["edited", "2"]);
+});
+
+chatTest("an own message that waits before the first page gets its text from the hook", async (world, team) => {
+  team.fill(1);
+  const { chat } = await world.start({ listens: true, pageCount: 1 });
+  world.rewrite = (json) => json.replace("1234", "****");
+  const release = world.hold("changes");
+  team.hint("message_updated", team.rows[0]);
+  world.silently(() => team.edit(team.rows[0], "edited"));
+  await world.pass();
+  team.store("missed");
+  void chat.send("card 1234");
+  void chat.send("last");
+  await world.pass(0);
+  chat.subscribe(() => {});
+  await release();
+  assert.deepEqual(textsOf(chat), ["missed", "card ****", "last"]);
+});
+
+chatTest("an entry causes no read of the edits that its chat has already read", async (world, team) => {
+  const [row] = team.fill(2);
+  team.state.read_seq = 2;
+  const { chat, close } = await world.start({ isOpen: true, listens: true });
+  assert.deepEqual(await world.callsOf(() => team.edit(row, "edited")), ["changes"]);
+  close();
+  assert.deepEqual(await world.callsOf(() => team.hint("chat_changed")), ["sync"]);
+  assert.deepEqual(textsOf(chat), ["edited", "2"]);
+});
+
+chatTest("an open chat outside the list has no unread messages", async (world, team) => {
+  team.fill(1);
+  const { client, chat } = await world.start({ isOpen: true });
+  team.isListed = false;
+  await world.whileDisconnected();
+  await world.whileDisconnected(() => team.fill(1));
+  team.post("3");
+  await world.pass();
+  assert.deepEqual([textsOf(chat), chat.unread, client.unread], [["1", "2", "3"], 0, 0]);
+});
+
+chatTest("if the backend refuses the list, an open chat counts the messages that it gets", async (world, team) => {
+  world.answers.sync = failWith(403);
+  const { chat } = await world.start({ isOpen: true });
+  team.post("1");
+  await world.pass();
+  assert.ok(world.errors.splice(0).length > 0);
+  assert.equal(chat.unread, 1);
 });
 
 chatTest("the unread line stays while the chat is open", async (world, team) => {

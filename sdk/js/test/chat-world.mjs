@@ -34,7 +34,7 @@ class Group {
   /** Fields of the entry that a test may set. */
   state = { first_seq: 1, begin_seq: 0, read_seq: 0, members: 3 };
   isListed = true;
-  /** Changed rows and reactions. A cursor is an index into it. */
+  /** Changed rows and reactions. A cursor is the index after the last row; in a page also that after the last reaction. */
   #feed = [];
   #world;
 
@@ -44,7 +44,7 @@ class Group {
   }
 
   get entry() {
-    const last = this.#visible.at(-1);
+    const [last, previous] = this.#visible.slice(-2).reverse();
     const entry = {
       ...this.fields,
       ...this.state,
@@ -52,10 +52,19 @@ class Group {
       timestamp: this.rows.at(-1)?.timestamp ?? 1,
       last_seq: this.rows.length,
       unread: this.rows.length - this.state.read_seq,
-      cursor: `${this.#feed.findLastIndex((each) => each.row) + 1}`,
+      cursor: this.#cursor.split(".")[0],
     };
     const hash = createHash("sha256").update(JSON.stringify([entry, this.#world.epoch]));
-    return { ...entry, tag: hash.digest("hex").slice(0, 12) };
+    const previous_id = this.#world.namesPreviousId ? previous?.message_idstr : undefined;
+    return { ...entry, previous_id, tag: hash.digest("hex").slice(0, 12) };
+  }
+
+  get #cursor() {
+    return `${this.#feed.findLastIndex((each) => each.row) + 1}.${this.#feed.length}`;
+  }
+
+  #readFeed(cursor) {
+    return this.#feed.slice(Number(cursor.split(".").at(-1)));
   }
 
   get #visible() {
@@ -152,13 +161,13 @@ class Group {
       const messages = after === undefined ? rows.slice(-limit) : rows.slice(0, limit);
       const more = rows.length > limit;
       const sides = around ? { more: after > 0, more_above: more } : { more };
-      return { ...this.#ends, ...sides, messages, cursor: `${this.#feed.length}` };
+      return { ...this.#ends, ...sides, messages, cursor: this.#cursor };
     },
     changes: ({ cursor, extras }) => ({
       ...this.#ends,
-      updates: this.#feed.slice(Number(cursor)).flatMap((each) => each.row ?? []),
-      reactions: extras ? this.#feed.slice(Number(cursor)).flatMap((each) => each.reaction ?? []) : [],
-      next_update_cursor: `${this.#feed.length}`,
+      updates: this.#readFeed(cursor).flatMap((each) => each.row ?? []),
+      reactions: extras ? this.#readFeed(cursor).flatMap((each) => each.reaction ?? []) : [],
+      next_update_cursor: this.#cursor,
       reset_required: !cursor,
     }),
     messages: ({ seqs }) => ({ messages: this.#visible.filter((row) => seqs.includes(row.message_seq)) }),
@@ -184,6 +193,8 @@ class World {
   pageCount = 200;
   /** The server confirms no payloads, and its deltas have no offsets. */
   isVersion06 = false;
+  /** False for a server before version 0.16. */
+  namesPreviousId = true;
   isOffline = false;
   /** The pre-send hook, from JSON to JSON. */
   rewrite = (json) => json;

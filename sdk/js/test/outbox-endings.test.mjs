@@ -3,8 +3,9 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Item } from "../src/client/outbox/item.js";
 import { findSizeError } from "../src/client/outbox/sender.js";
+import { errorCode } from "../src/wukong-client.js";
 import { chatTest, failWith, textsOf } from "./chat-world.mjs";
-import { callsNamed, never, OPTIONS, outboxTest, storedIn, waitingKeys, watch } from "./outbox-world.mjs";
+import { callsNamed, never, OPTIONS, outboxTest, statesOf, storedIn, waitingKeys, watch } from "./outbox-world.mjs";
 
 async function sendRefused({ world, team, chat }, options) {
   world.answers.send = () => team.rows.pop() && { reasonCode: 25 };
@@ -184,6 +185,18 @@ outboxTest("a reply loses its quote if the original is refused", async ({ world,
   chat.send("answer", { replyTo: chat.messages.at(-1) });
   await world.pass();
   assert.deepEqual(storedIn(team).at(-1), { type: 1, content: "answer" });
+});
+
+outboxTest("a discarded message that was on its way shows when the server has stored it", async (tools) => {
+  const { world, chat } = tools;
+  const release = world.hold("send");
+  const outcome = watch(chat.send("too late"));
+  await world.pass();
+  chat.discard(chat.lastMessage);
+  await world.pass();
+  assert.deepEqual([errorCode(outcome.error), chat.lastMessage.text], ["discarded", "old"]);
+  await release();
+  assert.deepEqual([chat.lastMessage.text, statesOf(chat)], ["too late", ["sent", "sent"]]);
 });
 
 outboxTest("a reply loses its quote if the original is discarded", async ({ world, team, client, chat }) => {

@@ -365,6 +365,37 @@ draftTest("a chat beyond the limit of the list keeps its draft until it is delet
 
 // -- logins that end
 
+for (const [cause, removeCopy] of Object.entries({
+  "a proxy refuses the list": async (world, { client }) => {
+    world.answers.sync = failWith(403);
+    await client.refresh();
+    delete world.answers.sync;
+  },
+  "the storage is full": async (world, { client }, storage) => {
+    const { setItem } = storage;
+    storage.setItem = () => Promise.reject(new Error("full"));
+    await client.refresh();
+    await world.pass();
+    storage.setItem = setItem;
+  },
+})) {
+  draftTest(`drafts stay if one of two tabs removes the stored chats because ${cause}`, async (_, world, team) => {
+    const { storage } = world;
+    const failing = await world.start({ storage });
+    const other = await world.start({ storage: world.storage });
+    other.client.pause();
+    await world.pass();
+    await removeCopy(world, failing, storage);
+    assert.ok(world.errors.splice(0).length > 0);
+    assert.deepEqual([...world.values.keys()], [toKey("team")]);
+    other.client.resume();
+    team.store("news");
+    await world.pass();
+    assert.deepEqual(listSaved(world), ["secret"]);
+    assert.match(world.storedText, /news/);
+  });
+}
+
 const LOGIN_ENDINGS = {
   "a logout": ({ client }) => client.logout(),
   "a logout before the start": (_, { storage }) => new WukongClient({ url: "ws://test", uid: "ann", storage }).logout(),
@@ -373,6 +404,11 @@ const LOGIN_ENDINGS = {
   "an expired login": async (_, world) => {
     await world.start({ storage: world.storage, token: () => null });
     assert.deepEqual(world.errors.splice(0), ["the login has expired"]);
+  },
+  "the server's refusal of the list": async ({ client }, world) => {
+    world.answers.sync = () => Promise.reject({ code: 403, message: "refused", data: { code: "not_granted" } });
+    await client.refresh();
+    assert.deepEqual(world.errors.splice(0), ["refused"]);
   },
   "a new installation": (_, world) => world.whileDisconnected(() => Object.assign(world, { installation: "second" })),
 };

@@ -85,6 +85,27 @@ outboxTest(
   },
 );
 
+outboxTest("a write that is due leaves no copy behind in a storage that is given up", async (given) => {
+  const { world, team, storage, client, chat, context } = given;
+  const { setItem, removeItem } = storage;
+  const slowly =
+    (run) =>
+    (...values) =>
+      new Promise((resolve) => setTimeout(resolve, 200)).then(() => run(...values));
+  context.mock.method(storage, "setItem", (key, text) => (key === KEY ? setItem(key, text) : refuse()));
+  context.mock.method(storage, "removeItem", slowly(removeItem));
+  const row = team.post("secret");
+  await world.pass();
+  void chat.send("takes the room");
+  await world.pass(0);
+  void client.refresh();
+  await world.pass();
+  team.edit(row, "edited");
+  await world.pass();
+  assert.ok(world.errors.splice(0).length > 0);
+  assert.doesNotMatch(world.storedText, /secret/);
+});
+
 outboxTest("a storage that hangs holds up the list only briefly", async ({ world }) => {
   assert.ok((await world.reload({ storage: { ...world.storage, getItem: never } })).client.isLoaded);
 });

@@ -54,6 +54,73 @@ chatTest("a start reads what has happened since, without events for older messag
   );
 });
 
+for (const isChecked of [false, true]) {
+  const title = `a push ${isChecked ? "after" : "before"} the check of a stored chat beyond the list is delivered once`;
+  chatTest(title, async (world, team) => {
+    team.fill(1);
+    const options = { listens: true, chatCount: 1 };
+    await world.reload(options);
+    await world.stop();
+    const newer = world.group("newer");
+    newer.fill(1);
+    const releases = [world.hold("sync"), ...(isChecked ? [] : [world.hold("history")])];
+    const { heard } = await world.reload(options);
+    team.post("live");
+    await world.pass();
+    await Promise.all(releases.map((release) => release()));
+    // The chat leaves the list once more, and returns.
+    await world.whileDisconnected(() => newer.store("other"));
+    team.post("later");
+    await world.pass();
+    assert.deepEqual(heard, ["live", "other", "later"]);
+  });
+}
+
+chatTest("a stored chat that has delivered a push does not repeat it after leaving the list", async (world, team) => {
+  team.fill(1);
+  await world.reload({ listens: true });
+  const release = world.hold("sync");
+  await world.stop();
+  team.isListed = false;
+  const { heard } = await world.reload({ listens: true });
+  team.post("live");
+  await world.pass();
+  delete world.answers.sync;
+  // The answer that has waited is lost with its connection.
+  await world.whileDisconnected();
+  await release();
+  team.isListed = true;
+  team.post("later");
+  await world.pass();
+  assert.deepEqual(heard, ["live", "later"]);
+});
+
+chatTest("a jump before the first sync causes no events for messages from before the start", async (world, team) => {
+  team.fill(30);
+  await world.reload();
+  await world.stop();
+  team.state.first_seq = 29;
+  team.fill(2);
+  const releases = ["sync", "history", "changes"].map((name) => world.hold(name));
+  const { chat, heard } = await world.reload({ listens: true });
+  const jump = chat.jumpTo({ messageSeq: 1 });
+  await releases[1]();
+  await jump;
+  chat.subscribe(() => {});
+  await Promise.all(releases.map((release) => release()));
+  team.post("live");
+  await world.pass();
+  assert.deepEqual(heard, ["live"]);
+});
+
+chatTest("a last message is stored whole although its entry has only a preview", async (world, team) => {
+  team.fill(1);
+  world.answers.sync = (page) => ({ ...page, chats: page.chats.map((each) => ({ ...each, message_cut: true })) });
+  world.answers.pins = () => new Promise(() => {});
+  await world.reload({ isOpen: true });
+  assert.deepEqual(textsOf((await world.reloadOffline({ isOpen: true })).chat), ["1"]);
+});
+
 chatTest("a stored chat that is far behind reads only its newest messages", async (world, team) => {
   team.fill(2);
   await world.reload();

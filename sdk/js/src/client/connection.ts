@@ -48,6 +48,8 @@ export interface Request {
   params: object;
   /** Gets no frame if the connection was lost during a call. The outbox takes a send back, and repeats it. */
   onAnswer(frame?: Frame): void;
+  /** Gets the answer instead if the request was taken back after it was written, and the connection has lasted. */
+  onLateAnswer?(frame: Frame): void;
 }
 
 interface OpenRequest {
@@ -101,6 +103,8 @@ export class Connection {
   #requestsCount = 0;
   /** By id, in the order of sending. */
   #requests = new Map<string, OpenRequest>();
+  /** By id, the written requests that were taken back, and that wait for `onLateAnswer`. */
+  #withdrawn = new Map<string, Request>();
   /** The beginning of a frame that comes in parts. */
   #unfinishedFrame = "";
   #deviceId = createRandomId();
@@ -234,6 +238,9 @@ export class Connection {
     }
     return () => {
       if (this.#requests.delete(id)) {
+        if (this.#isLoggedIn && request.onLateAnswer) {
+          this.#withdrawn.set(id, request);
+        }
         // The caller is in the middle of a step, which may be the closing of this socket.
         runSoon(() => this.#isLoggedIn && this.#closeIfPaused());
       }
@@ -358,6 +365,7 @@ export class Connection {
   #closeSocket(): void {
     tryOptional(() => this.#socket?.close());
     this.#socket = undefined;
+    this.#withdrawn.clear();
   }
 
   #failCalls(): void {
@@ -392,8 +400,11 @@ export class Connection {
       void this.#onLoginAnswer(frame);
     } else {
       const open = this.#requests.get(id);
+      const withdrawn = this.#withdrawn.get(id);
       this.#requests.delete(id);
+      this.#withdrawn.delete(id);
       open?.request.onAnswer(frame);
+      withdrawn?.onLateAnswer?.(frame);
       this.#closeIfPaused();
     }
   }

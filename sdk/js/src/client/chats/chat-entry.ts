@@ -18,8 +18,6 @@ export class ChatEntry {
   tag: string | undefined;
   /** The seq before the first message that this client has delivered: the read position of a chat without an entry. */
   beginSeq: number | undefined;
-  /** From the last read of messages. Earlier ones are deleted, so a chat without an entry does not count them. */
-  firstSeq = 1;
   #store: MessageStore;
   #changes: OwnChanges;
   #ownSeq = 0;
@@ -36,8 +34,9 @@ export class ChatEntry {
   }
 
   get readSeq(): number {
-    const { read_seq: serverSeq = Math.max(this.beginSeq ?? 0, this.firstSeq - 1), last_seq: lastSeq = 0 } =
-      this.server ?? {};
+    // A chat without an entry does not count deleted messages either.
+    const firstReadSeq = Math.max(this.beginSeq ?? 0, this.#store.stamp.firstSeq - 1);
+    const { read_seq: serverSeq = firstReadSeq, last_seq: lastSeq = 0 } = this.server ?? {};
     // Sending moves the read position.
     return Math.max(serverSeq, this.current.read_seq ?? 0, this.#ownSeq > lastSeq ? this.#ownSeq : 0);
   }
@@ -66,7 +65,6 @@ export class ChatEntry {
 
   forgetLaterEvents(): void {
     this.beginSeq = undefined;
-    this.firstSeq = 1;
     this.#changes.forget(() => true);
     this.#ownSeq = 0;
   }

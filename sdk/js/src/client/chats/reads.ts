@@ -32,7 +32,7 @@ export interface Reads {
   /** The pins above this seq, which the previous page has left. `pins` begins anew instead. */
   pinsAbove?: number;
   /** Messages that are read again from the history, because `changes` does not report what has changed in them. */
-  reread?: Seqs;
+  reread?: Seqs | undefined;
   /** As `reread`, but only those that are still unconfirmed or unfinished when the read begins. Often there are none. */
   guesses?: Seqs;
 }

@@ -21,7 +21,9 @@ export interface SavedChat {
 type ReadContent = (message: Message) => unknown;
 
 /** isOutdated: a sync has said that the entry has changed. limitBytes: for the messages. */
-export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitBytes: number): SavedChat {
+export function saveChat(chat: Chat, current: Entry, isOutdated: boolean, limitBytes: number): SavedChat {
+  // A stored chat's mark is at its last message or later, so the id before that would only take room.
+  const { previous_id, ...entry } = current;
   const { id, type, store, plan } = chat;
   // A closed chat finds out about erasures only from its entry's cursor. Without one, stored messages could outlive them.
   const isCurrent = !isOutdated && Boolean(entry.cursor) && plan.hasReadEdits;
@@ -46,7 +48,8 @@ export function saveChat(chat: Chat, entry: Entry, isOutdated: boolean, limitByt
     isOutdated || isEdited || isLarge ? { ...entry, message: null, tag: "" } : toEntry(chat, entry, readContent);
   const page = isCurrent ? toPage(chat, entry, limitBytes, readContent) : undefined;
   const senders = new Set([entry.message?.from_uid, ...(page?.messages ?? []).map((each) => each.fromUid)]);
-  const addsNothing = page?.position === entry.last_seq && page.firstSeq >= entry.last_seq && !page.pins && !isEdited;
+  const hasOnlyLast = page?.position === entry.last_seq && page.firstSeq >= entry.last_seq && !page.pins;
+  const addsNothing = hasOnlyLast && !isEdited && !entry.message_cut;
   const skipped = chat.isMarkedUnread ? chat.skipped : undefined;
   // The mark leaves the outbox before a sync brings it. Without it, the next start would drop the skipped seqs.
   const marked = skipped && !entry.marked_unread ? { ...kept, marked_unread: true, tag: "" } : kept;
@@ -95,7 +98,7 @@ function toPage(
     firstSeq: isWhole ? newest.firstSeq : first.messageSeq,
     position,
     hasOlder: !isWhole || newest.hasOlder,
-    cursor: plan.cursor,
+    cursor: store.stamp.cursor,
     messages,
     originals: take(
       [...new Set(quoted)].filter((each) => each.messageSeq < first.messageSeq && store.isConfirmed(each.messageSeq)),

@@ -15,11 +15,17 @@ const PAGE_COUNT = 20;
 
 type Acknowledgement = Sent & { reasonCode: number; payloadCrc32?: number };
 
+interface Stored {
+  sent: Sent;
+  payloadCrc32: number | undefined;
+}
+
 /** Sends a message over the connection. Returns a function that stops waiting for its answer. */
 export function transmit(
   { connection }: Context,
   action: Sending & { channelId: string; channelType: number },
-  onAnswer: (answer: { sent: Sent; payloadCrc32: number | undefined } | Refused) => void,
+  onAnswer: (answer: Stored | Refused) => void,
+  onStoredAnyway: (stored: Stored) => void,
 ): () => void {
   const { channelType, clientMsgNo, payload, noPersist = false, syncOnce = false } = action;
   // Servers up to version 0.13 would store a message to "" in another chat.
@@ -28,16 +34,21 @@ export function transmit(
   return connection.request({
     method: "send",
     params: { header, channelId, channelType, clientMsgNo, payload },
-    onAnswer: ({ result, error }: Frame = {}) => {
-      const { reasonCode, messageId, messageSeq, payloadCrc32 } = (result ?? {}) as Acknowledgement;
-      const isStored = reasonCode === SUCCESS;
-      onAnswer(
-        isStored
-          ? { sent: { messageId, messageSeq }, payloadCrc32 }
-          : new Refused(error?.code ?? reasonCode, error?.message),
-      );
+    onAnswer: (frame) => onAnswer(readAcknowledgement(frame)),
+    onLateAnswer: (frame) => {
+      const answer = readAcknowledgement(frame);
+      if (!(answer instanceof Refused)) {
+        onStoredAnyway(answer);
+      }
     },
   });
+}
+
+function readAcknowledgement({ result, error }: Frame = {}): Stored | Refused {
+  const { reasonCode, messageId, messageSeq, payloadCrc32 } = (result ?? {}) as Acknowledgement;
+  return reasonCode === SUCCESS
+    ? { sent: { messageId, messageSeq }, payloadCrc32 }
+    : new Refused(error?.code ?? reasonCode, error?.message);
 }
 
 /** Makes the call of a change. Resolves to false if it has turned out to be needless. */

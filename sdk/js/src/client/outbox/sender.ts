@@ -130,13 +130,23 @@ export class Sender {
     } else if (attempt.kind !== "transmit") {
       await this.#advanceFile(item as MessageItem, attempt);
     } else {
-      attempt.cancel = transmit(this.#context, (item as MessageItem).action, (answer) =>
-        answer instanceof Refused ? this.#items.fail(item, answer) : this.#items.end(item, answer),
-      );
+      attempt.cancel = this.#transmit(item as MessageItem);
       if (isLate) {
         this.#items.advance(item);
       }
     }
+  }
+
+  #transmit(item: MessageItem): () => void {
+    const { connection } = this.#context;
+    return transmit(
+      this.#context,
+      item.action,
+      (answer) => (answer instanceof Refused ? this.#items.fail(item, answer) : this.#items.end(item, answer)),
+      // The server pushes no message to the connection that has sent it, so the chat would not learn of this one.
+      ({ sent, payloadCrc32 }) =>
+        item.chat?.onAcknowledged(item.toMessage(connection, sent), item.isConfirmedBy(payloadCrc32)),
+    );
   }
 
   async #call(item: ChangeItem, attempt: Attempt): Promise<void> {
