@@ -14,7 +14,7 @@ import os
 import re
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
+from urllib.parse import SplitResult, urlsplit
 
 from aiohttp import web
 
@@ -35,10 +35,11 @@ OBJECT = re.compile(r"[\s\0\ufffd]*\{[^:]*:")  # the beginning of a JSON object,
 SEPARATORS = re.compile("[,;\t\r\n\N{FULLWIDTH COMMA}\N{FULLWIDTH SEMICOLON}\N{IDEOGRAPHIC COMMA}]")
 # Stars would break these fields, and apps don't show them as long as they have this form.
 REFERENCES = {
-    "url": re.compile(r"(https?:/)?/\S*"),
-    "message_id": re.compile("[0-9]+"),
-    "root_mid": re.compile("[0-9]+"),
-    "uids": re.compile(r"\S+"),
+    **dict.fromkeys(["url", "cover"], re.compile(r"(https?:/)?/\S*")),
+    **dict.fromkeys(["message_id", "root_mid"], re.compile("[0-9]+")),
+    **dict.fromkeys(["uids", "uid", "from_uid"], re.compile(r"\S+")),
+    "media_type": re.compile(r"[\w.+-]+/[\w.+-]+", re.ASCII),
+    "waveform": re.compile("[A-Za-z0-9+/]+=*"),
 }
 
 
@@ -47,6 +48,19 @@ def to_object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     if len(found := dict(pairs)) < len(pairs):
         raise ValueError("equal keys")
     return found
+
+
+def parse_url(url: object) -> SplitResult:
+    """Raises ValueError for an invalid URL. Browsers read a backslash as a slash, and would find another host."""
+    if not isinstance(url, str) or len(url) > URL_LIMIT_CHARS or "\\" in url:
+        raise ValueError("not a URL")
+    return urlsplit(url)
+
+
+def list_pictures(content: dict[str, Any]) -> list[object]:
+    """Return the URLs that apps load as pictures: those of a photo or a GIF, and of any file's thumbnail."""
+    names = ["url", "cover"] if content.get("type") in (2, "2", 3, "3") else ["cover"]
+    return [content[name] for name in names if content.get(name)]
 
 
 class Rules:
@@ -85,6 +99,8 @@ class Rules:
         match value:
             case {"type": 2 | "2"} if key == "payload" and not self._is_picture(value):
                 raise ValueError("not a picture")
+            case dict() if key == "payload" and not all(map(self._is_on_allowed_host, list_pictures(value))):
+                raise ValueError("a picture from another host")
             case dict():
                 return {
                     self._star(name) if with_keys else name: self._clean(item, name, with_keys=with_keys)
@@ -106,20 +122,16 @@ class Rules:
 
     def _is_picture(self, content: dict[str, Any]) -> bool:
         """By its address, and by what the app says of it. The address is not opened: it may lead into your network."""
-        url = content.get("url")
-        if not isinstance(url, str) or len(url) > URL_LIMIT_CHARS:
-            return False
-        try:
-            parts = urlsplit(url)
-        except ValueError:
-            return False
         limits = {"size": LIMIT_BYTES, "width": LIMIT_PIXELS, "height": LIMIT_PIXELS}
+        urls = map(parse_url, list_pictures(content))
         return (
-            parts.scheme == "https"
-            and (not self._hosts or parts.hostname in self._hosts)
-            and parts.path.lower().endswith(KINDS)
+            bool(content.get("url"))
+            and all(url.scheme == "https" and url.path.lower().endswith(KINDS) for url in urls)
             and all(isinstance(number := content.get(name, 0), int) and 0 <= number <= limits[name] for name in limits)
         )
+
+    def _is_on_allowed_host(self, url: object) -> bool:
+        return not self._hosts or parse_url(url).hostname in self._hosts
 
 
 def application(rules: Rules) -> web.Application:

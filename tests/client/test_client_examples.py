@@ -149,6 +149,15 @@ def test_the_check_example_survives_any_payload(payload: bytes) -> None:
         ({"url": "https://files.example.com/a.png", "width": "wide"}, True),
         ({"url": "https://[/a.png"}, True),
         ({}, True),
+        ({"url": "https://elsewhere.example.com\\@files.example.com/a.png"}, True),
+        ({"url": "https://files.example.com/a.png", "cover": "https://files.example.com/cover.jpg"}, False),
+        ({"url": "https://files.example.com/a.png", "cover": "https://elsewhere.example.com/cover.jpg"}, True),
+        ({"url": "https://files.example.com/a.png", "cover": "https://files.example.com/cover.exe"}, True),
+        ({"url": "https://files.example.com/a.png", "cover": 7}, True),
+        ({"type": 3, "url": "https://elsewhere.example.com/a.gif"}, True),
+        ({"type": 8, "url": "https://elsewhere.example.com/a.mp4", "cover": "https://files.example.com/c.jpg"}, False),
+        ({"type": 8, "url": "https://files.example.com/a.mp4", "cover": "https://elsewhere.example.com/c.jpg"}, True),
+        ({"type": 1, "reply": {"payload": {"type": 5, "cover": "https://elsewhere.example.com/c.jpg"}}}, True),
     ],
 )
 def test_picture_check_by_address_and_size(content: dict[str, object], is_refused: bool) -> None:
@@ -197,6 +206,21 @@ def test_word_filter_stars_or_refuses_every_payload_that_apps_show_as_text(
     check = runpy.run_path(f"{ROOT}/examples/check.py")
     result = check["Rules"](check["listed"]("darn, heck ,,darnit"), []).judge(base64.b64encode(payload).decode())
     assert result == ({"payload": base64.b64encode(stored).decode()} if stored else {"reason": 11})
+
+
+@pytest.mark.parametrize(
+    "content",
+    [
+        {"type": 2, "url": "https://h/a69/a.jpg", "cover": "https://h/b69/cover.jpg"},
+        {"type": 8, "url": "/a69/a.mp4", "cover": "/b69/cover.jpg", "media_type": "video/h269"},
+        {"type": 4, "url": "/a69/a.amr", "waveform": "AB69/w=="},
+        {"content": "@Ann", "mention": {"uids": ["user-69"], "ranges": [{"uid": "user-69", "offset": 0, "length": 4}]}},
+        {"content": "yes", "reply": {"message_id": "1690", "root_mid": "1690", "from_uid": "user-69"}},
+    ],
+)
+def test_word_filter_leaves_urls_and_ids_alone(content: dict[str, object]) -> None:
+    rules = runpy.run_path(f"{ROOT}/examples/check.py")["Rules"](["69"], [])
+    assert rules.judge(base64.b64encode(json.dumps(content).encode()).decode()) == {}
 
 
 @pytest.mark.parametrize("separator", [", ", "\n", "\r\n", "\r", ",\r\n\r\n", ";", "\t", "、"])
