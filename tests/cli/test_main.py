@@ -67,8 +67,8 @@ def test_help_lists_the_commands() -> None:
     # Each command is listed under its heading.
     parts = re.split(r"─ (\w+) ─", shown_all)
     shown = dict(zip(parts[1::2], parts[2::2], strict=True))
-    listed = {heading: set(re.findall(r"^│ ([\w-]+) ", shown[heading], re.MULTILINE)) for heading in COMMAND_GROUPS}
-    assert listed == {heading: set(commands) for heading, commands in COMMAND_GROUPS.items()}
+    listed = {heading: re.findall(r"^│ ([\w-]+) ", shown[heading], re.MULTILINE) for heading in COMMAND_GROUPS}
+    assert listed == {heading: list(commands) for heading, commands in COMMAND_GROUPS.items()}
 
 
 def test_single_command_is_the_same_as_in_the_full_program(wukong: RunWukong) -> None:

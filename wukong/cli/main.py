@@ -37,7 +37,6 @@ COMMAND_GROUPS: Final = {
         "bot": "bot:app",
     },
     "Inspect": {
-        "user": "user:user",
         "explain": "explain:explain",
         "doctor": "doctor.command:doctor",
         "top": "top.command:top",
@@ -45,6 +44,7 @@ COMMAND_GROUPS: Final = {
     },
     "Operate": {
         "cluster": "cluster.commands:app",
+        "user": "user:user",
         "moderate": "moderate:app",
         "backup": "backup.command:app",
         "restore": "backup.restore:restore",
@@ -90,6 +90,10 @@ class _IdCheckingCommand(Command):
 
 
 class _Commands(Group):
+    def list_commands(self, ctx: Any) -> list[str]:  # any: typer's own
+        """Keep the order of COMMAND_GROUPS. Typer would list the commands with subcommands last."""
+        return [name for name in COMMANDS if name in self.commands]
+
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:  # any: typer's own
         """Look up a command; for an unknown one like `wukong status`, suggest `wukong cluster status`."""
         name = args[0]
