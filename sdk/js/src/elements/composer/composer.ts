@@ -19,6 +19,8 @@ import { followInput } from "./writing.js";
 
 /** Each sign of typing reaches all members, so larger groups and live rooms have none. */
 const TYPING_MEMBERS_LIMIT_COUNT = 100;
+/** The fields of the texts that the message field sends. */
+const WRITTEN_FIELDS = ["type", "content", "mention", "reply"];
 
 export class Composer {
   readonly files: FilePicker;
@@ -58,18 +60,32 @@ export class Composer {
 
   mayEdit(message: Message): boolean {
     const isText = message.content.type === TEXT && message.text !== "" && !message.isStreaming;
-    const isPossible = isText && this.mayWrite && mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
-    return isPossible && isAllowedOn(this.#context, "edit", this.#chat, message);
+    const isChangeable = message.error
+      ? this.#mayCorrect(message)
+      : mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
+    return isText && this.mayWrite && isChangeable && isAllowedOn(this.#context, "edit", this.#chat, message);
   }
 
-  /** Makes the field that of a reply or an edit. What the user has begun before waits. */
+  /** A correction discards the failed message and sends a new one, which would lack an app's own fields. */
+  #mayCorrect(message: Message): boolean {
+    const isPlain = Object.keys(message.content).every((name) => WRITTEN_FIELDS.includes(name));
+    return isPlain && isAllowedOn(this.#context, "discard", this.#chat, message);
+  }
+
+  /** Makes the field that of a reply or an edit, or moves a failed text into it. What the user has begun before stays. */
   begin(subject: { replyTo: Message } | { edited: Message }): void {
     if ("replyTo" in subject) {
       this.#draft.beginReply(subject.replyTo);
     } else {
       const { edited } = subject;
       const picks = findMentions(edited, (uid) => this.#context.words.nameMentioned(uid));
-      this.#draft.beginEdit(edited, { text: edited.text, picks });
+      const writing = { text: edited.text, picks };
+      if (edited.error) {
+        this.#draft.beginCorrection(edited, writing);
+        this.#chat.discard(edited);
+      } else {
+        this.#draft.beginEdit(edited, writing);
+      }
     }
     this.#context.focus("textarea");
   }

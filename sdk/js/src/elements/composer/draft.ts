@@ -179,6 +179,15 @@ export class Draft {
     this.#editing = waiting ?? { message, original, writing: original };
   }
 
+  /** Takes back the text and the quote of a message that the chat shows as failed. */
+  beginCorrection(failed: Message, writing: Writing): void {
+    const { reply } = failed;
+    this.#interruptEdit();
+    // The quoted message may not be loaded. If it is, `follow` replaces this substitute with it.
+    const isQuoted = reply?.state === "found";
+    this.restoreMessage(writing, isQuoted ? { ...failed, ...reply, state: "sent" } : undefined);
+  }
+
   /** Drops the edit in the field, or else the quote of the new message. */
   cancel(): void {
     if (!this.takeEdit()) {

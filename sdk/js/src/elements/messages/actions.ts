@@ -79,11 +79,13 @@ export class MessageActions {
     const { words } = this.#context;
     // A message that fails again shows its new error.
     const retry = () => this.#chat.retry(message).catch(() => {});
+    const edit = () => this.#composer.begin({ edited: message });
     const retryText = errorCode(message.error) === "may_have_position" ? "sendAnyway" : "retry";
     return h(
       "p.outcome.bad",
       {},
       h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
+      this.#composer.mayEdit(message) && h("button.pill", { key: "edit", onclick: edit }, words.get("edit")),
       mayRetry && h("button.pill", { onclick: retry }, words.get(retryText)),
       isAllowedOn(this.#context, "discard", this.#chat, message) &&
         h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard")),
