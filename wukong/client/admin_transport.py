@@ -321,6 +321,8 @@ class AdminTransport:
             error.code = status_message.code
         if isinstance(error, ApiRefused) and isinstance(status_message.retry_after_ms, int):
             error.retry_after_ms = status_message.retry_after_ms
+        if isinstance(error, ApiRefused) and isinstance(status_message.reason, int):
+            error.reason = status_message.reason
         error.incomplete = status_message.incomplete is True
         if hint := self._choose_hint(answer.status, status_message):
             error.hint = hint

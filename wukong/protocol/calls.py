@@ -34,6 +34,8 @@ class CallError(msgspec.Struct, frozen=True, gc=False):
     """Sent only with 429 and 503."""
     is_incomplete: bool = False
     """A search has failed because its index still lacks messages."""
+    reason: int = 0
+    """The reason code with which a pre-send hook has rejected an edit or a reaction."""
 
 
 def read_call(request_id: str, params: Raw | None) -> ClientCall:
@@ -61,5 +63,7 @@ def encode_call_error(request_id: str, error: CallError) -> bytes:
         data["retry_after_ms"] = error.retry_after_ms
     if error.is_incomplete:
         data["incomplete"] = True
+    if error.reason:
+        data["reason"] = error.reason
     fields = {"code": error.status, "message": error.text, "data": data}
     return msgspec.json.encode({"jsonrpc": "2.0", "id": request_id, "error": fields})

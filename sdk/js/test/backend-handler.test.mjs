@@ -119,6 +119,9 @@ test("the page gets the refusals of its call, and they are not logged", async (c
     server.answer = () => refuse(status, json);
     assert.deepEqual(await post(), { status, json });
   }
+  const ofHook = { msg: "why", code: "message_refused", reason: 100 };
+  server.answer = () => refuse(403, ofHook);
+  assert.deepEqual(await post(), { status: 403, json: ofHook });
   assert.equal((await post("constructor")).json.code, "unknown_call");
   assert.equal((await post("read", { body: JSON.stringify(group("other")) })).json.code, "channel_not_accessible");
   assert.deepEqual(errors, []);

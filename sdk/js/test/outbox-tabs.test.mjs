@@ -108,6 +108,18 @@ outboxTest(
 );
 
 outboxTest(
+  "a hook's reason reaches the tab that has handed a change over",
+  async ({ world, client, chat, openTab }) => {
+    world.answers.react = () => Promise.reject({ code: 403, data: { code: "message_refused", reason: 100 } });
+    client.pause();
+    const outcome = watch(chat.react(chat.messages[0], "darn"));
+    await openTab();
+    assert.deepEqual([outcome.error.code, outcome.error.reason], ["message_refused", 100]);
+    assert.match(world.errors.pop(), /react has failed/);
+  },
+);
+
+outboxTest(
   "only the other tab gets an event for a message",
   async ({ world, chat, heard, openTab }) => {
     const other = await openTab();

@@ -78,6 +78,69 @@ pageTest("with keepFailed, a refused message stays in the chat for a retry", asy
   assert.deepEqual(page.read(".meta .icon"), ["Sent"]);
 });
 
+pageTest("Edit moves a refused reply into the field, with its quote and mentions", async (page, world, team) => {
+  team.store("hi");
+  await page.open({ options: { keepFailed: true } });
+  refuseMessages(world, team);
+  const { chat } = page.element;
+  const mention = { uids: ["bob"] };
+  chat.send({ type: 1, content: "@Bob darn", mention }, { replyTo: chat.messages[0] });
+  await page.settle();
+  await page.click("Edit");
+  assert.deepEqual([readField(page), page.read(".subject")], ["@Bob darn", ["Reply to Bob hi"]]);
+  assert.deepEqual([page.read(".words"), page.focusedLabel], [["hi"], "Message"]);
+  world.answers.send = undefined;
+  await page.type("!");
+  await page.press("Enter");
+  const { content, mention: sent, reply } = decode(team.rows.at(-1));
+  assert.deepEqual([content, sent.uids, reply.message_seq], ["@Bob darn!", ["bob"], 1]);
+});
+
+pageTest("a correction keeps the user's draft and their unfinished edit", async (page, world, team) => {
+  team.store("mine", "ann");
+  await page.open({ options: { keepFailed: true } });
+  refuseMessages(world, team);
+  await page.type("darn");
+  await page.press("Enter");
+  await page.type("draft");
+  await page.useMenu("mine", "Edit");
+  await page.type("!");
+  await page.useMenu("darn", "Edit");
+  assert.deepEqual([readField(page), page.read(".subject")], ["draft\ndarn", []]);
+  await page.press("Enter");
+  assert.equal(readField(page), "mine!");
+});
+
+pageTest("a failed text has no Edit if the app forbids it, or has added fields", async (page, world, team) => {
+  await page.open({ options: { keepFailed: true } });
+  refuseMessages(world, team);
+  page.element.chat.send({ type: 1, content: "order", order: 7 });
+  page.element.chat.send("plain");
+  await page.settle();
+  assert.deepEqual(page.read(".outcome button"), ["Retry", "Discard", "Edit", "Retry", "Discard"]);
+  for (const forbidden of ["edit", "discard"]) {
+    await page.set({ allowAction: ({ name }) => name !== forbidden });
+    assert.ok(!page.read(".outcome button").includes("Edit"));
+  }
+});
+
+for (const [reason, text] of [
+  [100, "No swearing"],
+  [25, "You are muted."],
+  [101, "Not this"],
+  [undefined, "Not this"],
+]) {
+  pageTest(`an edit that a hook rejects with the reason ${reason} shows "${text}"`, async (page, world, team) => {
+    team.store("mine", "ann");
+    await page.open({ texts: { "error.100": "No swearing", "error.message_refused": "Not this" } });
+    world.answers.edit = () => Promise.reject({ code: 403, message: "no", data: { code: "message_refused", reason } });
+    await page.useMenu("mine", "Edit");
+    await page.type("!");
+    await page.click("Save");
+    assert.deepEqual([readField(page), page.read(".problem p")], ["mine!", [text]]);
+  });
+}
+
 pageTest("Up edits the last own text with its fields, and a failure keeps it", async (page, world, team) => {
   team.store("older", "ann");
   team.store({ type: 1, content: "mine", extra: 7 }, "ann");

@@ -73,7 +73,7 @@ async def run_hooks_for_edit(
     decision = await _run(hooks, request)
     if decision.reason:
         text = f"a pre-send hook rejected the new payload (reason {decision.reason})"
-        raise RequestRefused(text, status=403, error_code="message_refused")
+        raise RequestRefused(text, status=403, error_code="message_refused", reason=decision.reason)
     return payload if decision.payload is None else decision.payload
 
 
@@ -107,7 +107,7 @@ async def run_hooks_for_reaction(hooks: PreSendHooks, state: State, channel: Cha
             if 0 < len(changed.encode()) <= MAX_EMOJI_BYTES:
                 return changed
         why = f"returned an invalid reaction; it must be a string of 1 to {MAX_EMOJI_BYTES} bytes"
-    raise RequestRefused(f"a pre-send hook {why}", status=403, error_code="message_refused")
+    raise RequestRefused(f"a pre-send hook {why}", status=403, error_code="message_refused", reason=decision.reason)
 
 
 async def _run(hooks: PreSendHooks, request: HookRequest) -> Decision:

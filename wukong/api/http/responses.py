@@ -61,15 +61,17 @@ def error_response(
     error_code: str = "",
     error: str = "",
     is_incomplete: bool = False,
+    reason: int = 0,
 ) -> web.Response:
     """Build the JSON response of a refused or failed request, with the fields `msg` and `status`.
 
     code: number in the body, if it differs from the HTTP status. hint: what to do, if the text does not say it.
     error_code, error: the fields `code` and `error`, which routes of WuKongIM v3 have.
     is_incomplete: the field `incomplete`, for a search whose index still lacks messages.
+    reason: the reason code of a pre-send hook.
     """
     body: dict[str, object] = {"msg": text, "status": http_status if code is None else code}
-    optional = {"hint": hint, "code": error_code, "error": error, "incomplete": is_incomplete}
+    optional = {"hint": hint, "code": error_code, "error": error, "incomplete": is_incomplete, "reason": reason}
     body |= {name: value for name, value in optional.items() if value}
     response = encoded_json_response(_encode(body), http_status)
     if http_status == 503:

@@ -143,6 +143,7 @@ def _error_of(name: str, answer: CallAnswer) -> ApiRefused | ApiUnavailable:
     elif answer.status:
         error = ApiRefused(name, answer.status, answer.status, answer.text)
         error.retry_after_ms = answer.retry_after_ms
+        error.reason = answer.reason
     else:
         # Older versions answer "unknown method", without a status.
         error = ApiRefused(name, 404, 404, _NO_CALLS)

@@ -30,6 +30,7 @@ class _ErrorData(msgspec.Struct):
     code: str = ""
     retry_after_ms: int = 0
     incomplete: bool = False
+    reason: int = 0
 
 
 class _Error(msgspec.Struct):
@@ -174,7 +175,13 @@ class JsonProtocol:
                 return CallAnswer(int(number), 200, result=bytes(frame.result))
             data = error.data
             return CallAnswer(
-                int(number), error.code, data.code, error.message, data.retry_after_ms, is_incomplete=data.incomplete
+                int(number),
+                error.code,
+                data.code,
+                error.message,
+                data.retry_after_ms,
+                is_incomplete=data.incomplete,
+                reason=data.reason,
             )
         if kind == _SEND:
             result = _Result(ReasonCode.PAYLOAD_DECODE_ERROR) if error else _decode_result(frame.result)

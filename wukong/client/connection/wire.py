@@ -76,6 +76,7 @@ class CallAnswer(msgspec.Struct, frozen=True):
     retry_after_ms: int = 0
     result: bytes = b""
     is_incomplete: bool = False
+    reason: int = 0
 
 
 # Connack is the response to CONNECT, also when the login is refused.

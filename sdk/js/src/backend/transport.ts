@@ -262,6 +262,7 @@ export class Transport {
     const details = {
       status,
       code: refusal.code,
+      reason: typeof refusal.reason === "number" ? refusal.reason : 0,
       retryAfterMs: refusal.retry_after_ms,
       incomplete: refusal.incomplete,
     };
@@ -274,6 +275,8 @@ interface RefusalBody {
   message?: string;
   hint?: string;
   code?: string;
+  /** Proxies may send a text. */
+  reason?: unknown;
   retry_after_ms?: number;
   incomplete?: boolean;
 }

@@ -45,6 +45,8 @@ export class BackendError extends Error {
   readonly code: string | undefined;
   /** With status 503: a search has found nothing so far, and older messages aren't searchable yet. */
   declare readonly incomplete?: boolean | undefined;
+  /** With the code "message_refused": the reason code with which a pre-send hook has rejected an edit or a reaction. */
+  declare readonly reason?: number | undefined;
   /** @internal */
   readonly retryAfterMs: number | undefined;
 
@@ -61,12 +63,14 @@ export interface ErrorDetails {
   code?: string;
   retry_after_ms?: number;
   incomplete?: boolean;
+  reason?: number;
 }
 
 /** @internal */
 export function createCallError(text: string, status: number, details: ErrorDetails): BackendError {
-  const error = new BackendError(text, status, details.code, details.retry_after_ms);
-  return details.incomplete ? Object.assign(error, { incomplete: true }) : error;
+  const { code, retry_after_ms: retryAfterMs, incomplete, reason } = details;
+  const error = new BackendError(text, status, code, retryAfterMs);
+  return Object.assign(error, incomplete && { incomplete: true }, typeof reason === "number" && { reason });
 }
 
 /** For the event "error": an action has failed for which no promise waits, such as one from before a reload. */

@@ -387,15 +387,18 @@ export function settle(item: Item, { sent, error }: Outcome): void {
 }
 
 export function fromFailure(failure: Failure): Error {
-  const { code, status, text, sizes } = failure;
+  const { code, status, text, sizes, reason } = failure;
   const error = typeof code === "number" ? new Refused(code, text) : new BackendError(text, status, code);
-  return withCode(Object.assign(error, sizes && { sizes }), failure.errorCode ?? errorCode(error));
+  return withCode(
+    Object.assign(error, sizes && { sizes }, reason && { reason }),
+    failure.errorCode ?? errorCode(error),
+  );
 }
 
 function toFailure(error: Error): Failure {
   const common = { text: error.message, errorCode: errorCode(error) };
   if (error instanceof BackendError) {
-    return { code: error.code, status: error.status, ...common };
+    return { code: error.code, status: error.status, reason: error.reason, ...common };
   }
   return error instanceof Refused ? { code: error.code, sizes: error.sizes, ...common } : { code: 0, ...common };
 }

@@ -73,6 +73,7 @@ export interface Failure {
   /** The result of `errorCode`. Version 0.6 stored none. */
   errorCode?: string | undefined;
   sizes?: Refused["sizes"];
+  reason?: number | undefined;
   text: string;
 }
 

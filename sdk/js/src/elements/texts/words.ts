@@ -1,6 +1,6 @@
 /** Texts, names, times and errors in the user's language. */
 
-import { errorCode } from "../../client/error-code.js";
+import { errorCode, findReasonCode } from "../../client/error-code.js";
 import type { Chat, FileContent, Message, Reply, WukongClient } from "../../wukong-client.js";
 import type { MarkdownScope, TextName, Texts } from "../options.js";
 import { isolate, toLine } from "../text-model/characters.js";
@@ -166,10 +166,13 @@ export class Words {
   describeError(error: unknown): string {
     logExplanation(this.#client, error);
     // The number of an app's pre-send hook is more exact than the client's code for it.
-    const { code: exactCode, sizes } = Object(error);
-    const reason =
-      this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
-    return sizes ? this.addFileLimit(reason, sizes.limitBytes) : reason;
+    const { code: exactCode, reason, sizes } = Object(error);
+    // An edit or a reaction that a hook rejects with one of the server's reasons gets the same text as a message.
+    const standardCode = reason && findReasonCode(reason) !== "refused" ? findReasonCode(reason) : undefined;
+    const codes = [reason, standardCode, exactCode, errorCode(error)];
+    const texts = codes.map((code) => this.#texts[`error.${code}`]);
+    const text = texts.find((each) => typeof each === "string") ?? this.get("error.unknown");
+    return sizes ? this.addFileLimit(text, sizes.limitBytes) : text;
   }
 
   addFileLimit(reason: string, limitBytes: number): string {
