@@ -1693,6 +1693,13 @@ var Draft = class {
     this.#waitingEdits = this.#waitingEdits.filter((each) => each !== waiting);
     this.#editing = waiting ?? { message, original, writing: original };
   }
+  /** Takes back the text and the quote of a message that the chat shows as failed. */
+  beginCorrection(failed, writing) {
+    const { reply } = failed;
+    this.#interruptEdit();
+    const isQuoted = reply?.state === "found";
+    this.restoreMessage(writing, isQuoted ? { ...failed, ...reply, state: "sent" } : void 0);
+  }
   /** Drops the edit in the field, or else the quote of the new message. */
   cancel() {
     if (!this.takeEdit()) {
@@ -3215,6 +3222,25 @@ function isUnanswered({ name, message }) {
 }
 
 // src/client/error-code.ts
+var CODES_BY_REASON = {
+  2: "not_logged_in",
+  3: "channel_not_accessible",
+  4: "blocked",
+  5: "channel_not_accessible",
+  9: "too_large",
+  11: "not_allowed",
+  13: "not_on_allowlist",
+  15: "unavailable",
+  16: "channel_not_accessible",
+  19: "banned",
+  22: "rate_limited",
+  23: "not_allowed",
+  24: "disbanded",
+  25: "muted",
+  28: "not_allowed",
+  90: "slow_mode",
+  91: "too_many_mentions"
+};
 var CODES_BY_STATUS = {
   400: "invalid_request",
   401: "not_logged_in",
@@ -3234,6 +3260,9 @@ function errorCode(error) {
     return CODES_BY_STATUS[status] ?? "unavailable";
   }
   return isUnanswered(Object(error)) ? "offline" : "unknown";
+}
+function findReasonCode(reason) {
+  return CODES_BY_REASON[reason] ?? (reason ? "refused" : "unknown");
 }
 
 // src/client/errors.ts
@@ -5101,9 +5130,12 @@ var Words = class _Words {
   }
   describeError(error) {
     logExplanation(this.#client, error);
-    const { code: exactCode, sizes } = Object(error);
-    const reason = this.#texts[`error.${exactCode}`] ?? this.#texts[`error.${errorCode(error)}`] ?? this.get("error.unknown");
-    return sizes ? this.addFileLimit(reason, sizes.limitBytes) : reason;
+    const { code: exactCode, reason, sizes } = Object(error);
+    const standardCode = reason && findReasonCode(reason) !== "refused" ? findReasonCode(reason) : void 0;
+    const codes = [reason, standardCode, exactCode, errorCode(error)];
+    const texts = codes.map((code) => this.#texts[`error.${code}`]);
+    const text = texts.find((each) => typeof each === "string") ?? this.get("error.unknown");
+    return sizes ? this.addFileLimit(text, sizes.limitBytes) : text;
   }
   addFileLimit(reason, limitBytes) {
     return this.get("withFileLimit", { reason, size: formatLimit(limitBytes) });
@@ -5625,6 +5657,7 @@ var Suggestions = class {
 
 // src/elements/composer/composer.ts
 var TYPING_MEMBERS_LIMIT_COUNT = 100;
+var WRITTEN_FIELDS = ["type", "content", "mention", "reply"];
 var Composer = class {
   files;
   #context;
@@ -5658,17 +5691,28 @@ var Composer = class {
   }
   mayEdit(message) {
     const isText = message.content.type === TEXT && message.text !== "" && !message.isStreaming;
-    const isPossible = isText && this.mayWrite && mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
-    return isPossible && isAllowedOn(this.#context, "edit", this.#chat, message);
+    const isChangeable = message.error ? this.#mayCorrect(message) : mayChange(this.#context, "edit") && this.#chat.mayEdit(message);
+    return isText && this.mayWrite && isChangeable && isAllowedOn(this.#context, "edit", this.#chat, message);
   }
-  /** Makes the field that of a reply or an edit. What the user has begun before waits. */
+  /** A correction discards the failed message and sends a new one, which would lack an app's own fields. */
+  #mayCorrect(message) {
+    const isPlain = Object.keys(message.content).every((name) => WRITTEN_FIELDS.includes(name));
+    return isPlain && isAllowedOn(this.#context, "discard", this.#chat, message);
+  }
+  /** Makes the field that of a reply or an edit, or moves a failed text into it. What the user has begun before stays. */
   begin(subject) {
     if ("replyTo" in subject) {
       this.#draft.beginReply(subject.replyTo);
     } else {
       const { edited } = subject;
       const picks = findMentions(edited, (uid) => this.#context.words.nameMentioned(uid));
-      this.#draft.beginEdit(edited, { text: edited.text, picks });
+      const writing = { text: edited.text, picks };
+      if (edited.error) {
+        this.#draft.beginCorrection(edited, writing);
+        this.#chat.discard(edited);
+      } else {
+        this.#draft.beginEdit(edited, writing);
+      }
     }
     this.#context.focus("textarea");
   }
@@ -7040,11 +7084,13 @@ var MessageActions = class {
     const { words } = this.#context;
     const retry = () => this.#chat.retry(message).catch(() => {
     });
+    const edit = () => this.#composer.begin({ edited: message });
     const retryText = errorCode(message.error) === "may_have_position" ? "sendAnyway" : "retry";
     return h(
       "p.outcome.bad",
       {},
       h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
+      this.#composer.mayEdit(message) && h("button.pill", { key: "edit", onclick: edit }, words.get("edit")),
       mayRetry2 && h("button.pill", { onclick: retry }, words.get(retryText)),
       isAllowedOn(this.#context, "discard", this.#chat, message) && h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard"))
     );

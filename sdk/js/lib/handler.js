@@ -42,7 +42,8 @@ export function createHandler(api, options) {
         if (error instanceof CallRefused ||
             (isApiError && REFUSAL_STATUSES.includes(error.status)) ||
             isIncomplete(error)) {
-            const details = { retry_after_ms: error.retryAfterMs, incomplete: error.incomplete };
+            const reason = (error.code === "message_refused" && error.reason) || undefined;
+            const details = { retry_after_ms: error.retryAfterMs, incomplete: error.incomplete, reason };
             return createRefusal(error.status, error.code, error.message, details);
         }
         onError(error);

@@ -15,7 +15,7 @@ export declare class ApiError extends Error {
     readonly status: number;
     /** The error code, such as "version_conflict", or empty. */
     readonly code: string;
-    /** The reason code of a refused message or a banned user, or 0. */
+    /** The reason code of a refused message, edit or reaction, or of a banned user; otherwise 0. */
     readonly reason: number;
     /** Whether the server may have made the change despite the error. */
     readonly isOutcomeUnknown: boolean;

@@ -6,7 +6,7 @@ export class ApiError extends Error {
     status;
     /** The error code, such as "version_conflict", or empty. */
     code;
-    /** The reason code of a refused message or a banned user, or 0. */
+    /** The reason code of a refused message, edit or reaction, or of a banned user; otherwise 0. */
     reason;
     /** Whether the server may have made the change despite the error. */
     isOutcomeUnknown;

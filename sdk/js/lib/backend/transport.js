@@ -206,6 +206,7 @@ export class Transport {
         const details = {
             status,
             code: refusal.code,
+            reason: typeof refusal.reason === "number" ? refusal.reason : 0,
             retryAfterMs: refusal.retry_after_ms,
             incomplete: refusal.incomplete,
         };

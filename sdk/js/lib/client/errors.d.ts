@@ -20,6 +20,8 @@ export declare class BackendError extends Error {
     readonly code: string | undefined;
     /** With status 503: a search has found nothing so far, and older messages aren't searchable yet. */
     readonly incomplete?: boolean | undefined;
+    /** With the code "message_refused": the reason code with which a pre-send hook has rejected an edit or a reaction. */
+    readonly reason?: number | undefined;
     constructor(text: string, status?: number, code?: string, retryAfterMs?: number);
 }
 /** For the event "error": an action has failed for which no promise waits, such as one from before a reload. */
