@@ -9,7 +9,7 @@ import subprocess
 import sys
 
 from dotenv import dotenv_values, set_key
-from local_wukong import run_wukong
+from local_wukong import configure_hooks, run_wukong
 from settings import BASE_DIR, DATA_DIR
 
 ENV_FILE = DATA_DIR / "backend.env"
@@ -27,7 +27,8 @@ def save_settings(wukong: dict[str, str]) -> None:
 
 def run_demo(port: int) -> int:
     DATA_DIR.mkdir(mode=0o700, parents=True, exist_ok=True)
-    with run_wukong(DATA_DIR, api_port=port + 1, ws_port=port + 2, files_port=port + 3) as wukong:
+    config = configure_hooks(f"http://127.0.0.1:{port}")
+    with run_wukong(DATA_DIR, config, api_port=port + 1, ws_port=port + 2, files_port=port + 3) as wukong:
         save_settings(wukong)
         env = {**os.environ, **dotenv_values(ENV_FILE), "DJANGO_SETTINGS_MODULE": "settings", "DJANGO_DEBUG": "1"}
         subprocess.run([*MANAGE, "migrate", "--verbosity=0"], env=env, check=True)

@@ -13,6 +13,7 @@ WUKONG_API = env.get("WUKONG_API", "http://127.0.0.1:8001")
 WUKONG_WS = env.get("WUKONG_WS", "ws://127.0.0.1:8002")
 WUKONG_BACKEND_TOKEN = env.get("WK_BACKENDTOKEN", "")
 WUKONG_TOKEN_SECRET = env.get("WK_WUKONG_TOKENSECRET", "")
+WUKONG_WEBHOOK_SECRET = env.get("WK_WUKONG_WEBHOOKSECRET", "")
 
 SECRET_KEY = env.get("DJANGO_SECRET_KEY", "")  # Django refuses to use an empty key.
 DEBUG = env.get("DJANGO_DEBUG") == "1"
@@ -57,6 +58,7 @@ DATABASES = {
         "OPTIONS": {"transaction_mode": "IMMEDIATE"},  # Concurrent transactions wait instead of failing.
     }
 }
+EMAIL_BACKEND = "django.core.mail.backends.console.EmailBackend"  # Prints emails instead of sending them.
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
 ROOT_URLCONF = "projects.urls"
 LOGIN_URL = LOGOUT_REDIRECT_URL = "login"

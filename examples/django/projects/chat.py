@@ -1,15 +1,21 @@
 """Copies the current state of a project or user from the database to Wukong. Repeating a sync is harmless."""
 
 import logging
-from collections.abc import Awaitable, Callable
+import threading
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import suppress
 from functools import cache
 from typing import TypeVar
+from uuid import UUID
 
 from asgiref.sync import async_to_sync
 from django.conf import settings
-from django.contrib.auth.models import User
+from django.contrib.auth import get_user_model
+from django.core.exceptions import ValidationError
+from django.db import models, transaction
 
-from wukong.client import AdminClient, ApiError, ChannelType
+from wukong.client import AdminClient, ApiError, ApiUnavailable, ChannelType
 
 from .models import Deletion
 
@@ -17,31 +23,62 @@ TIMEOUT_S = 5  # A revocation takes up to three seconds.
 ROUNDS_LIMIT_COUNT = 100
 BANNED_BY = "django"
 State = TypeVar("State")
+Key = int | str | UUID
+User = get_user_model()
 log = logging.getLogger(__name__)
+outage = threading.local()  # `noticed_at` is the time at which Wukong last failed to respond to this thread.
 
 
-def to_uid(user_id: int) -> str:
+def to_uid(user_id: Key) -> str:
     """Unlike a username, the primary key never changes, and never contains the `@` that uids can't have."""
     return f"user-{user_id}"
 
 
-def to_group(project_id: int) -> str:
+def to_group(project_id: Key) -> str:
     return f"project-{project_id}"
 
 
-def sync_project(project_id: int) -> bool:
+def to_keys(model: type[models.Model], prefix: str, ids: Iterable[str]) -> list[Key]:
+    """Return the primary keys in uids or group ids, and skip the ids that contain none."""
+    keys = []
+    for each in ids:
+        if each.startswith(f"{prefix}-"):
+            with suppress(ValidationError):
+                keys.append(model._meta.pk.clean(each.removeprefix(f"{prefix}-"), None))
+    return keys
+
+
+def sync_on_commit(sync_object: Callable[[Key], bool], key: Key) -> None:
+    """Sync after the transaction. If Wukong is unavailable, only the first sync of a transaction waits for it."""
+    scheduled_at = time.monotonic()
+
+    def run() -> None:
+        if getattr(outage, "noticed_at", 0) <= scheduled_at:
+            sync_object(key)
+
+    transaction.on_commit(run)
+
+
+def sync_project(project_id: Key) -> bool:
     """Make the project's active members the group's members. A deleted project has none."""
-    members = User.objects.filter(projects=project_id, is_active=True)
-    return sync(to_group(project_id), lambda: set(map(to_uid, members.values_list("pk", flat=True))), set_members)
+    return sync(to_group(project_id), lambda: list_active_uids(projects=project_id), set_members)
 
 
-def sync_user(user_id: int) -> bool:
+def sync_user(user_id: Key) -> bool:
+    return sync_ban(user_id) and revoke_old_tokens(user_id)
+
+
+def sync_ban(user_id: Key) -> bool:
     """Ban a user who is dismissed or deleted, and lift that ban when they are active again."""
-    is_active = User.objects.filter(pk=user_id, is_active=True).exists
-    return sync(to_uid(user_id), is_active, set_access) and revoke_old_tokens(user_id)
+    return sync(to_uid(user_id), lambda: bool(list_active_uids(pk=user_id)), set_access)
 
 
-def revoke_old_tokens(user_id: int) -> bool:
+def list_active_uids(**filters: Key) -> set[str]:
+    # In a custom user model, `is_active` needn't be a column.
+    return {to_uid(user.pk) for user in User.objects.filter(**filters) if user.is_active}
+
+
+def revoke_old_tokens(user_id: Key) -> bool:
     """Lock out the devices that have logged in with an earlier password. Django has already ended their sessions."""
     pending = list(Deletion.objects.filter(kind="tokens", object_id=user_id).values_list("pk", flat=True))
     if pending and not sync(to_uid(user_id), lambda: None, revoke_tokens):
@@ -50,8 +87,21 @@ def revoke_old_tokens(user_id: int) -> bool:
     return True
 
 
+def finish_deletion(deletion: Deletion) -> bool:
+    """Erase the account of a deleted user, and remove the record of a user or project that has been synced."""
+    if deletion.kind == "user":
+        exists = User.objects.filter(pk=deletion.object_id).exists
+        if not sync(to_uid(deletion.object_id), exists, erase_if_deleted):
+            return False
+    deletion.delete()
+    return True
+
+
 def sync(name: str, read: Callable[[], State], write: Callable[[AdminClient, str, State], Awaitable[None]]) -> bool:
     """Write a state to Wukong, and return whether that has succeeded."""
+    if not settings.WUKONG_API:
+        log.warning("%s is not synced, because WUKONG_API is empty", name)
+        return False
     admin = get_admin(settings.WUKONG_API, settings.WUKONG_BACKEND_TOKEN)
     try:
         for _ in range(ROUNDS_LIMIT_COUNT):
@@ -63,6 +113,8 @@ def sync(name: str, read: Callable[[], State], write: Callable[[AdminClient, str
         reason = "it keeps changing"
     except ApiError as error:
         reason = str(error)
+        if isinstance(error, ApiUnavailable):
+            outage.noticed_at = time.monotonic()
     log.error("%s is not synced, so run `manage.py sync_chat` later: %s", name, reason)
     return False
 
@@ -83,6 +135,11 @@ async def set_members(admin: AdminClient, group: str, uids: set[str]) -> None:
 
 async def revoke_tokens(admin: AdminClient, uid: str, _: None) -> None:
     await admin.revoke_tokens(uid)
+
+
+async def erase_if_deleted(admin: AdminClient, uid: str, exists: bool) -> None:
+    if not exists:
+        await admin.erase_account(uid)  # The ban stays, so an old token can't create the account again.
 
 
 async def set_access(admin: AdminClient, uid: str, is_active: bool) -> None:

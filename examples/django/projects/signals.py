@@ -1,21 +1,27 @@
 """Syncs each change after its transaction has committed, so that a rollback changes nothing in Wukong."""
 
 from collections.abc import Iterable
-from functools import partial
+from typing import NamedTuple
 
 from django.contrib.auth.hashers import get_hasher
-from django.contrib.auth.models import User
 from django.db import transaction
 from django.db.models.signals import m2m_changed, post_delete, post_save, pre_delete, pre_save
 from django.dispatch import receiver
 
-from .chat import revoke_old_tokens, sync_project, sync_user
+from .chat import User, revoke_old_tokens, sync_ban, sync_on_commit, sync_project
 from .models import Deletion, Project
+
+
+class Access(NamedTuple):
+    """The attributes of a user that decide whether their tokens are valid."""
+
+    is_active: bool
+    password: str
 
 
 def sync_projects_on_commit(project_ids: Iterable[int]) -> None:
     for project_id in project_ids:
-        transaction.on_commit(partial(sync_project, project_id))
+        sync_on_commit(sync_project, project_id)
 
 
 @transaction.atomic
@@ -51,26 +57,41 @@ def is_hash_upgrade(user: User, old_hash: str) -> bool:
     return is_outdated and user._password is None and user.has_usable_password()
 
 
+def read_access(user: User) -> Access | None:
+    """Read the database, because an instance may be outdated, and a save may write only some of its fields."""
+    stored = User.objects.filter(pk=user.pk).first()
+    return stored and Access(stored.is_active, stored.password)
+
+
+@transaction.atomic  # Otherwise, each sync would run immediately, and wait for its own timeout.
+def sync_access_on_commit(user: User) -> None:
+    sync_on_commit(sync_ban, user.pk)
+    sync_projects_of_user_on_commit(user)
+    # A revocation must come last. Other tabs then ask for a token, and need the new session cookie by that time.
+    sync_on_commit(revoke_old_tokens, user.pk)
+
+
 @receiver(pre_save, sender=User)
 def on_user_saving(instance: User, update_fields: frozenset[str] | None, **kwargs: object) -> None:
-    if update_fields is not None and "password" not in update_fields:
+    old = read_access(instance)
+    vars(instance).setdefault("_old_access", old)  # Another handler may save the user again before ours runs.
+    if not old or old.password == instance.password or (update_fields is not None and "password" not in update_fields):
         return
-    old = User.objects.filter(pk=instance.pk).exclude(password=instance.password).first()
-    if old and not (update_fields == {"password"} and is_hash_upgrade(instance, old.password)):
+    if update_fields == {"password"} and is_hash_upgrade(instance, old.password):
+        instance._old_access = old._replace(password=instance.password)
+    else:
         Deletion.objects.create(kind="tokens", object_id=instance.pk)
 
 
-@receiver([post_save, pre_delete], sender=User)
-def on_user_changed(instance: User, update_fields: frozenset[str] | None = None, **kwargs: object) -> None:
-    # Every login saves `last_login`, and must not wait for Wukong.
-    if update_fields is None or "is_active" in update_fields:
-        sync_projects_of_user_on_commit(instance)
-        # A revocation must come last. Other tabs then ask for a token, and need the new session cookie by that time.
-        transaction.on_commit(partial(sync_user, instance.pk))
-    elif "password" in update_fields:
-        transaction.on_commit(partial(revoke_old_tokens, instance.pk))
+@receiver(post_save, sender=User)
+def on_user_saved(instance: User, **kwargs: object) -> None:
+    # Other changes, such as a new user, a new name or a login, must not wait for Wukong.
+    old = vars(instance).pop("_old_access", None)
+    if old and old != read_access(instance):
+        sync_access_on_commit(instance)
 
 
-@receiver(post_delete, sender=User)
-def on_user_deleted(instance: User, **kwargs: object) -> None:
+@receiver(pre_delete, sender=User)
+def on_user_deleting(instance: User, **kwargs: object) -> None:
     Deletion.objects.create(kind="user", object_id=instance.pk)
+    sync_access_on_commit(instance)

@@ -1,8 +1,5 @@
-import re
-
 from django.conf import settings
 from django.contrib.auth.decorators import login_required
-from django.contrib.auth.models import User
 from django.db.models import Prefetch
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.shortcuts import render
@@ -11,7 +8,8 @@ from django.views.decorators.http import require_POST
 
 from wukong.client import sign_token
 
-from .chat import to_group, to_uid
+from .chat import User, to_group, to_keys, to_uid
+from .models import Project
 
 PROFILES_LIMIT_COUNT = 100
 
@@ -24,7 +22,7 @@ def describe_client(request: HttpRequest) -> dict[str, str]:
 @never_cache
 @login_required
 def projects(request: HttpRequest) -> HttpResponse:
-    members = Prefetch("members", User.objects.filter(is_active=True).order_by("first_name"))
+    members = Prefetch("members", User.objects.order_by(User.USERNAME_FIELD))
     own = request.user.projects.order_by("name").prefetch_related(members)
     return render(request, "projects.html", {"projects": own})
 
@@ -42,15 +40,22 @@ def token(request: HttpRequest) -> HttpResponse:
     return JsonResponse({"token": sign_token(settings.WUKONG_TOKEN_SECRET, to_uid(request.user.pk))})
 
 
+def get_name(user: User) -> str:
+    """A custom user model may have no full name."""
+    full_name = user.get_full_name() if hasattr(user, "get_full_name") else ""
+    return full_name or user.get_username()
+
+
 @require_POST
 def profiles(request: HttpRequest) -> HttpResponse:
     """Return the names of any users, and of the user's own projects."""
     if not request.user.is_authenticated:
         return HttpResponse(status=401)
     ids = request.POST.getlist("id")[:PROFILES_LIMIT_COUNT]
-    keys = [match[1] for each in ids if (match := re.fullmatch(r"(?:user|project)-([0-9]{1,18})", each))]
     if request.POST.get("type") == "1":
-        names = {to_uid(user.pk): user.get_full_name() or user.username for user in User.objects.filter(pk__in=keys)}
+        users = User.objects.filter(pk__in=to_keys(User, "user", ids))
+        names = {to_uid(user.pk): get_name(user) for user in users}
     else:
+        keys = to_keys(Project, "project", ids)
         names = {to_group(project.pk): project.name for project in request.user.projects.filter(pk__in=keys)}
     return JsonResponse({each: {"name": name} for each, name in names.items()})

@@ -1,7 +1,9 @@
 """To test your own project with a real Wukong server, copy these fixtures and local_wukong.py."""
 
 import secrets
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from functools import cache
 
 import django.conf
 import pytest
@@ -11,19 +13,30 @@ from wukong.client import AdminClient
 
 
 def pytest_configure() -> None:
-    django.conf.settings.SECRET_KEY = secrets.token_hex()
+    """Without the fixture `wukong`, a test has no server, and none of your real secrets."""
+    django.conf.settings.WUKONG_API = django.conf.settings.WUKONG_WS = ""
+    for name in ("SECRET_KEY", "WUKONG_BACKEND_TOKEN", "WUKONG_TOKEN_SECRET", "WUKONG_WEBHOOK_SECRET"):
+        setattr(django.conf.settings, name, secrets.token_hex())
 
 
 @pytest.fixture(scope="session")
-def wukong_settings(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
-    """Start one server for all tests, on free ports and with new secrets."""
-    with run_wukong(tmp_path_factory.mktemp("wukong")) as values:
-        yield values
+def start_wukong(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., dict[str, str]]]:
+    """Start servers on free ports and with new secrets. Tests with the same configuration share one."""
+    with ExitStack() as servers:
+        yield cache(lambda **config: servers.enter_context(run_wukong(tmp_path_factory.mktemp("wukong"), config)))
 
 
-@pytest.fixture(autouse=True)
-def wukong(wukong_settings: dict[str, str], settings, transactional_db) -> AdminClient:
-    """Point Django at that server. With the fixture `db`, nothing would commit, so nothing would be synced."""
-    for name, value in wukong_settings.items():
+@pytest.fixture
+def wukong_config() -> dict[str, str]:
+    """The server's settings, as environment variables. Override or parametrize this fixture to change them."""
+    return {}
+
+
+@pytest.fixture
+def wukong(
+    start_wukong: Callable[..., dict[str, str]], wukong_config: dict[str, str], settings, transactional_db
+) -> AdminClient:
+    """Point Django at a server. With the fixture `db`, nothing would commit, so nothing would be synced."""
+    for name, value in start_wukong(**wukong_config).items():
         setattr(settings, name, value)
     return AdminClient(settings.WUKONG_API, settings.WUKONG_BACKEND_TOKEN)

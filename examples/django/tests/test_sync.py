@@ -9,16 +9,16 @@ import pytest
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.contrib.auth.hashers import PBKDF2PasswordHasher, make_password
-from django.contrib.auth.models import User
 from django.core.management import CommandError, call_command
 from django.db import transaction
 from django.test import Client, override_settings
 from projects import chat
-from projects.chat import to_group, to_uid
+from projects.chat import User, to_group, to_uid
 from projects.models import Deletion, Project
 
 from wukong.client import AdminClient, ApiRefused, ChannelType, LoginRefused, connect, sign_token, text_payload
 
+pytestmark = pytest.mark.usefixtures("wukong")
 OUTDATED_HASH = PBKDF2PasswordHasher().encode("old", "salt", iterations=1)
 
 
@@ -62,6 +62,21 @@ def outage() -> Iterator[None]:
         closed.bind(("127.0.0.1", 0))
         with override_settings(WUKONG_API=f"http://127.0.0.1:{closed.getsockname()[1]}"):
             yield
+
+
+@contextmanager
+def hanging_server(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+    """Point Django at a port that accepts connections and never responds. Each timeout is then logged."""
+    with socket.create_server(("127.0.0.1", 0)) as silent, pytest.MonkeyPatch.context() as patch:
+        patch.setattr(chat, "TIMEOUT_S", 0.2)
+        with override_settings(WUKONG_API=f"http://127.0.0.1:{silent.getsockname()[1]}"):
+            caplog.clear()
+            yield
+
+
+def change_user(user: User, **values: object) -> None:
+    vars(user).update(values)
+    user.save()
 
 
 def test_members_are_synced_only_after_the_commit(wukong: AdminClient, project: Project, ann: User, ben: User) -> None:
@@ -133,6 +148,57 @@ def test_a_deleted_user_has_no_access(wukong: AdminClient, project: Project, ann
     User.objects.filter(pk=ben.pk).delete()
     assert not can_log_in(ben.pk)
     assert read_members(wukong, project.pk) == {ann.pk}
+
+
+def test_the_command_erases_deleted_users_and_then_removes_the_records(
+    wukong: AdminClient, project: Project, ann: User, ben: User
+) -> None:
+    group, uids = to_group(project.pk), [to_uid(ann.pk), to_uid(ben.pk)]
+    for uid in uids:
+        asyncio.run(wukong.send_message(group, ChannelType.GROUP, text_payload("hello"), from_uid=uid))
+    Deletion.objects.create(kind="user", object_id=ann.pk)  # Ann was deleted, and then restored from a backup.
+    User.objects.filter(pk=ben.pk).delete()
+    Project.objects.create(name="Closed").delete()
+    with outage(), pytest.raises(CommandError):
+        call_command("sync_chat")
+    assert Deletion.objects.count() == 3
+
+    call_command("sync_chat")
+    history = asyncio.run(wukong.sync_messages(uids[0], group, ChannelType.GROUP))
+    assert [each.recalled for each in history.messages] == [False, True]
+    assert Deletion.objects.count() == 0
+    assert not can_log_in(ben.pk)
+
+
+@pytest.mark.parametrize(
+    ("change", "timeouts_count"),
+    [
+        pytest.param(lambda user: change_user(user, first_name="Anna"), 0, id="name"),
+        pytest.param(lambda user: User.objects.create_user("new"), 0, id="new user"),
+        pytest.param(lambda user: change_user(user, is_active=False), 1, id="dismissal"),
+        pytest.param(lambda user: change_user(user, password=make_password("new")), 1, id="password"),
+        pytest.param(lambda user: user.projects.clear(), 1, id="leaving"),
+        pytest.param(lambda user: user.projects.set(user.projects.all()[:1]), 1, id="leaving some"),
+        pytest.param(lambda user: User.objects.all().delete(), 1, id="deleted users"),
+        pytest.param(lambda user: Project.objects.all().delete(), 1, id="deleted projects"),
+    ],
+)
+def test_a_change_waits_for_at_most_one_timeout_and_a_name_for_none(
+    project: Project, ann: User, change: Callable[[User], object], timeouts_count: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    for name in ("Second", "Third"):
+        ann.projects.create(name=name)
+    Deletion.objects.create(kind="tokens", object_id=ann.pk)  # An earlier outage has left this revocation.
+    with hanging_server(caplog):
+        change(ann)
+    assert len(caplog.messages) == timeouts_count
+
+
+def test_the_next_change_after_a_timeout_is_synced(ann: User, ben: User, caplog: pytest.LogCaptureFixture) -> None:
+    with hanging_server(caplog):
+        change_user(ann, is_active=False)
+    change_user(ben, is_active=False)
+    assert [can_log_in(ann.pk), can_log_in(ben.pk)] == [True, False]
 
 
 def test_a_new_password_ends_the_old_tokens_even_after_an_outage(wukong: AdminClient, ann: User, ben: User) -> None:

@@ -4,24 +4,23 @@ import asyncio
 
 import pytest
 from django.conf import settings
-from django.contrib.auth.models import User
 from django.test import Client
-from projects.chat import to_group, to_uid
+from projects.chat import User, to_group, to_uid
 from projects.models import Project
 
-from wukong.client import LoginRefused, connect
+from wukong.client import AdminClient, LoginRefused, connect
 
 MARKUP = "<img src=x>"
 
 
 @pytest.fixture
-def user(client: Client) -> User:
+def user(client: Client, db: None) -> User:
     user = User.objects.create_user("ann", first_name=MARKUP)
     client.force_login(user)
     return user
 
 
-def test_a_token_logs_in_only_its_user(client: Client, user: User) -> None:
+def test_a_token_logs_in_only_its_user(wukong: AdminClient, client: Client, user: User) -> None:
     token = client.post("/chat/token").json()["token"]
 
     async def log_in(uid: str) -> None:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -12,7 +13,7 @@ import pytest
 from dotenv import dotenv_values
 from playwright.async_api import Page, expect
 
-from tests.scenarios.demo_page import chat
+from tests.scenarios.demo_page import button, chat, say
 from tests.support.browser import PHONE, browsing, visiting
 from tests.support.pages import DOCS, ROOT, blocks_of
 from tests.support.ports import reserve_ports
@@ -44,6 +45,13 @@ HOLD_NEXT_REQUEST = """() => {
 LIST_SAVED_KEYS = "import('/static/wukong/indexeddb.js').then((db) => db.createIndexedDbStorage().getAllKeys())"
 
 
+def run_tests(tmp_path: Path, project: Path) -> None:
+    options = ["-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path / 'run'}"]
+    command = [sys.executable, "-m", "pytest", *options, project]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
 @pytest.mark.parametrize("name", ["back-button.js", "notices.js"])
 def test_the_page_about_the_elements_has_the_snippet_of_the_example(name: str) -> None:
     blocks = [block.text for block in blocks_of((DOCS / "elements.md").read_text())]
@@ -53,18 +61,18 @@ def test_the_page_about_the_elements_has_the_snippet_of_the_example(name: str) -
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_the_tests_of_the_example_pass(tmp_path: Path) -> None:
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-q",
-        "-p",
-        "no:cacheprovider",
-        f"--basetemp={tmp_path / 'run'}",
-        EXAMPLE,
-    ]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert done.returncode == 0, done.stdout + done.stderr
+    run_tests(tmp_path, EXAMPLE)
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_the_example_works_with_a_custom_user_model(tmp_path: Path) -> None:
+    project = shutil.copytree(EXAMPLE, tmp_path / "project", ignore=shutil.ignore_patterns("data", "test_*"))
+    shutil.copytree(Path(__file__).parent / "django_accounts", project / "accounts")
+    (project / "accounts/checks.py").rename(project / "tests/test_accounts.py")
+    with (project / "settings.py").open("a") as settings:
+        settings.write('INSTALLED_APPS += ["accounts"]\nAUTH_USER_MODEL = "accounts.Account"\n')
+    run_tests(tmp_path, project)
 
 
 @pytest.fixture
@@ -119,11 +127,17 @@ async def test_the_pages_have_a_badge_notices_a_back_button_and_a_logout(port: i
         await send_as_bob("project-1", "<b>noon?</b>")
         await expect(badge).to_have_text("2")
         await expect_notices(page, ("Website relaunch", "Bob Brown: <b>noon?</b>"))
+        assert await page.evaluate("notices[0].renotify")
         assert await visit.faults_of_accessibility() == []
         await page.evaluate("notices[0].dispatchEvent(new Event('click'))")
         await expect(page.get_by_role("log")).to_contain_text("<b>noon?</b>")
         await page.wait_for_function("document.querySelector('wukong-inbox').client.state === 'connected'")
         await expect(badge).to_be_hidden()
+
+        # The hook's rejection has the app's own text.
+        await say(inbox, "password: hunter2")
+        await expect(inbox.get_by_role("alert")).to_contain_text("Don't post passwords in the chat.")
+        await button(inbox, "Discard").click()
 
         # Only the other chats have notices, which close when the user reads them.
         await send_as_bob("project-1", "or later?")

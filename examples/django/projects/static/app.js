@@ -53,6 +53,7 @@ if (uid) {
   const inbox = document.querySelector('wukong-inbox')
   if (inbox) {
     inbox.client = client
+    inbox.texts = { 'error.100': "Don't post passwords in the chat." } // the reason code of hooks.py
     keepChatInUrl(inbox)
   }
 }
