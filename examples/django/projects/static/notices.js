@@ -18,8 +18,8 @@ export function showNotices({ client, profiles, chatUrl, button }) {
     if (!chat.unread || chat.messages.some((each) => replaces(each, message))) return // read or changed in the meantime
     if (notices.get(chat)?.message.messageSeq > message.messageSeq) return // a newer message got its names first
     const hash = `#${new URLSearchParams({ chat: channelId, type: channelType })}`
-    // A notice replaces the previous one with the same tag, including one from another tab.
-    const notice = new Notification(title, { body: sender + (text || 'New message'), tag: hash })
+    // A notice replaces the previous one with the same tag, even from another tab. Without `renotify`, it would do so silently.
+    const notice = new Notification(title, { body: sender + (text || 'New message'), tag: hash, renotify: true })
     notice.onclick = () => {
       window.focus()
       location.assign(chatUrl + hash)
