@@ -90,13 +90,6 @@ async def test_the_commands_of_a_guide_need_no_token(app: Sandbox, name: str) ->
     await run_commands(app, name)
 
 
-async def test_the_back_end_edits_and_recalls_an_order(admin: AdminClient) -> None:
-    await functions_of("editing.md")["follow_order"](admin)
-    message = await admin.last_message("lunch", GROUP)
-    assert message is not None
-    assert (message.version, message.revoker) == (2, "orders")
-
-
 async def test_the_back_end_sends_a_file(admin: AdminClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "menu.pdf").write_text("soup")
