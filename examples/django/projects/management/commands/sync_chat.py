@@ -4,7 +4,7 @@ from projects.models import Deletion, Project
 
 
 class Command(BaseCommand):
-    help = "Repair Wukong's members, bans and tokens, and erase deleted users. The exit status is 0 only if all are synced."
+    help = "Repair Wukong's members, bans and tokens, and erase deleted users. Exits with 0 only if all are synced."
 
     def handle(self, **options: object) -> str:
         deletions = list(Deletion.objects.exclude(kind="tokens"))
