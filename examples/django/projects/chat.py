@@ -42,9 +42,10 @@ def to_keys(model: type[models.Model], prefix: str, ids: Iterable[str]) -> list[
     """Return the primary keys in uids or group ids, and skip the ids that contain none."""
     keys = []
     for each in ids:
-        if each.startswith(f"{prefix}-"):
-            with suppress(ValidationError):
-                keys.append(model._meta.pk.clean(each.removeprefix(f"{prefix}-"), None))
+        with suppress(ValidationError):
+            key = model._meta.pk.clean(each.removeprefix(f"{prefix}-"), None)
+            if each == f"{prefix}-{key}":  # For Wukong, "user-07" is not "user-7".
+                keys.append(key)
     return keys
 
 

@@ -51,6 +51,10 @@ def test_a_user_gets_the_names_of_only_their_own_projects(client: Client, user: 
     assert client.post("/chat/profiles", {"id": ids, "type": 2}).json() == {to_group(own.pk): {"name": "Launch"}}
 
 
+def test_another_spelling_of_a_uid_is_not_that_user(client: Client, user: User) -> None:
+    assert client.post("/chat/profiles", {"id": [f"user-0{user.pk}", user.pk], "type": 1}).json() == {}
+
+
 def test_names_are_escaped(client: Client, user: User) -> None:
     user.projects.create(name=MARKUP).members.add(User.objects.create_user("ben", last_name=MARKUP))
     page = client.get("/").text
