@@ -1,4 +1,4 @@
-"""The random test of the JavaScript client, js/random/main.mjs, with a server of its own for each seed.
+"""The random test of the JavaScript client, js/random/main.mjs, in real time with a server of its own for each seed.
 
 SEEDS chooses the seeds, such as `7` or `1-100,205`. WUKONG_PACKAGE names the folder sdk/js of another client.
 """

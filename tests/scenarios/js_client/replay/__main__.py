@@ -3,6 +3,7 @@
 import argparse
 import gc
 import os
+import resource
 import shutil
 import sys
 import tempfile
@@ -15,7 +16,9 @@ from tests.scenarios.js_client.replay.lockstep import create_config, run_seed
 from tests.support.seeds import parse_seeds
 from wukong.config import Config
 
-_STEPS_HEADING = "\n\nSteps:\n"
+_CPU_LIMIT_S = 200
+"""For the server and for the script. Virtual time stands still in an endless loop, so no timer would end it."""
+_STEPS_HEADING = "\nSteps:\n"
 
 
 def create_project(folder: Path) -> Path:
@@ -32,6 +35,7 @@ def start_seed(project: Path, config: Config, seed: int) -> int:
     """Return the id of a process that runs the seed. A fork saves the time of the imports."""
     if pid := os.fork():
         return pid
+    resource.setrlimit(resource.RLIMIT_CPU, (_CPU_LIMIT_S, _CPU_LIMIT_S))
     status = 1
     with (project / f"{seed}.log").open("w") as log:
         try:
@@ -43,6 +47,7 @@ def start_seed(project: Path, config: Config, seed: int) -> int:
 
 def report(seed: int, has_failed: bool, log: str, *, has_trace: bool) -> None:
     summary = log if has_trace else log.partition(_STEPS_HEADING)[0]
+    summary = summary or f"it was killed, as after {_CPU_LIMIT_S} seconds of CPU time in an endless loop"
     print(f"seed {seed} {'FAILED' if has_failed else 'passed'}: {summary.strip()}", flush=True)
     if has_failed and not has_trace:
         print(f"Replay it with: scripts/replay-js --trace {seed}\n", flush=True)
