@@ -351,8 +351,9 @@ chatTest("a first page that is older than the entry which has overtaken it is co
   team.isListed = false;
   const { chat } = await world.start({ listens: true });
   const release = world.hold("history");
-  chat.subscribe(() => {})();
+  const close = chat.subscribe(() => {});
   await world.pass();
+  close();
   world.silently(() => team.edit(row, "edited"));
   team.isListed = true;
   team.hint("chat_changed");
@@ -365,16 +366,16 @@ chatTest("an own message that waits before the first page gets its text from the
   team.fill(1);
   const { chat } = await world.start({ listens: true, pageCount: 1 });
   world.rewrite = (json) => json.replace("1234", "****");
-  const release = world.hold("changes");
-  team.hint("message_updated", team.rows[0]);
-  world.silently(() => team.edit(team.rows[0], "edited"));
-  await world.pass();
+  world.answers.history = failWith(500);
   team.store("missed");
-  void chat.send("card 1234");
-  void chat.send("last");
-  await world.pass(0);
+  await Promise.all([chat.send("card 1234"), chat.send("last"), world.pass(0)]);
   chat.subscribe(() => {});
-  await release();
+  await world.pass(0);
+  assert.ok(world.errors.splice(0).length > 0);
+  world.answers = {
+    history: (page, { above }) => (above ? { ...page, messages: page.messages.slice(0, 1), more: true } : page),
+  };
+  await world.pass();
   assert.deepEqual(textsOf(chat), ["missed", "card ****", "last"]);
 });
 

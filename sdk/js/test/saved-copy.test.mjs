@@ -85,24 +85,21 @@ outboxTest(
   },
 );
 
-outboxTest("a write that is due leaves no copy behind in a storage that is given up", async (given) => {
-  const { world, team, storage, client, chat, context } = given;
-  const { setItem, removeItem } = storage;
-  const slowly =
-    (run) =>
-    (...values) =>
-      new Promise((resolve) => setTimeout(resolve, 200)).then(() => run(...values));
-  context.mock.method(storage, "setItem", (key, text) => (key === KEY ? setItem(key, text) : refuse()));
-  context.mock.method(storage, "removeItem", slowly(removeItem));
-  const row = team.post("secret");
-  await world.pass();
-  void chat.send("takes the room");
+chatTest("a write that is due leaves no copy behind in a storage that is given up", async (world, team, { mock }) => {
+  const { storage } = world;
+  const { removeItem } = storage;
+  const row = team.store("secret");
+  const { client } = await world.start({ storage, storageBytes: 1_900 });
+  assert.match(world.storedText, /secret/);
+  mock.method(storage, "setItem", refuse, { times: 1 });
+  storage.removeItem = (key) => new Promise((resolve) => setTimeout(resolve, 200, key)).then(removeItem);
+  void client.chat("team", 2).setMuted(true);
   await world.pass(0);
   void client.refresh();
   await world.pass();
   team.edit(row, "edited");
   await world.pass();
-  assert.ok(world.errors.splice(0).length > 0);
+  assert.deepEqual(world.errors.splice(0), ["refused"]);
   assert.doesNotMatch(world.storedText, /secret/);
 });
 

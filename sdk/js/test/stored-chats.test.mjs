@@ -90,8 +90,7 @@ chatTest("a stored chat that has delivered a push does not repeat it after leavi
   await world.whileDisconnected();
   await release();
   team.isListed = true;
-  team.post("later");
-  await world.pass();
+  await world.whileDisconnected(() => team.store("later"));
   assert.deepEqual(heard, ["live", "later"]);
 });
 
