@@ -214,6 +214,11 @@ export class App {
     this.#roomBytes = roomBytes;
   }
 
+  /** These include the actions of an earlier page that this one has not taken over yet. */
+  async listStoredActions() {
+    return (await this.#storage.getAllKeys()).filter((key) => key.startsWith("wukong-outbox"));
+  }
+
   async copyStorage() {
     const keys = await this.#storage.getAllKeys();
     return Promise.all(keys.map(async (key) => [key, await this.#storage.getItem(key)]));

@@ -12,7 +12,7 @@ import { allChatsOf } from "./world.mjs";
 const SETTLE_MS = Number(process.env.SETTLE_MS ?? 30_000);
 const FIRST_PAUSE_MS = 50;
 const PAUSE_LIMIT_MS = 2_000;
-/** A page cannot see all actions of its predecessor, so the server may change after a new device has read it. */
+/** A page may begin an action by itself, such as an unread mark, after a new device has read the server. */
 const STALE_AFTER_MS = 1_600;
 
 /** The results of `readNewDevice` in this sync. */
@@ -57,7 +57,8 @@ async function checkIdle(device) {
   }
   const isBusy = (message) => message.state !== "sent" || message.isChanging;
   const busy = Object.values(chats).flatMap((chat) => chat.messages.filter(isBusy));
-  return [...pending, ...busy.map((each) => `"${each.text}"`)].map((each) => `${each} still waits`);
+  const stored = await device.run("listStoredActions");
+  return [...pending, ...stored, ...busy.map((each) => `"${each.text}"`)].map((each) => `${each} still waits`);
 }
 
 async function checkSent(device) {
