@@ -77,7 +77,8 @@ export class ChatView {
   }
 
   get lastMessage(): Message | undefined {
-    const oldestSeq = this.#lookBackSeq;
+    // A backend may show messages from before the chat's deletion, but other devices would not find them for the list.
+    const oldestSeq = Math.max(this.#lookBackSeq, this.#entry.server?.first_seq ?? 0);
     const stored = this.#findLast((each) => each.messageSeq >= oldestSeq && this.isShown(each));
     const last = findLast(this.#store.outgoing, (own) => !(stored && hasOvertaken(stored, own))) ?? stored;
     return last && this.show(last);
