@@ -94,6 +94,21 @@ chatTest("a stored chat that has delivered a push does not repeat it after leavi
   assert.deepEqual(heard, ["live", "later"]);
 });
 
+chatTest("a message that is sent again before the first sync makes no later old one new", async (world, team) => {
+  // The chat is empty, so it has no mark that would hold the acknowledgement back.
+  const { chat } = await world.reload({ isOpen: true });
+  world.answers.send = () => new Promise(() => {});
+  chat.send("arrives").catch(() => {});
+  await world.pass();
+  await world.stop();
+  team.store("old");
+  world.answers = {};
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ listens: true });
+  await release();
+  assert.deepEqual(heard, []);
+});
+
 chatTest("a jump before the first sync causes no events for messages from before the start", async (world, team) => {
   team.fill(30);
   await world.reload();

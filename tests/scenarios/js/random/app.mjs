@@ -214,9 +214,11 @@ export class App {
     this.#roomBytes = roomBytes;
   }
 
-  /** These include the actions of an earlier page that this one has not taken over yet. */
+  /** These include an earlier page's actions that this one has not taken over yet. Failed ones may stay for good. */
   async listStoredActions() {
-    return (await this.#storage.getAllKeys()).filter((key) => key.startsWith("wukong-outbox"));
+    const keys = (await this.#storage.getAllKeys()).filter((key) => key.startsWith("wukong-outbox"));
+    const texts = await Promise.all(keys.map((key) => this.#storage.getItem(key)));
+    return keys.filter((_, index) => texts[index] && !JSON.parse(texts[index]).failure);
   }
 
   async copyStorage() {
