@@ -53,8 +53,9 @@ def profiles(request: HttpRequest) -> HttpResponse:
         return HttpResponse(status=401)
     ids = request.POST.getlist("id")[:PROFILES_LIMIT_COUNT]
     if request.POST.get("type") == "1":
-        users = User.objects.filter(pk__in=to_keys(User, "user", ids))
-        names = {to_uid(user.pk): get_name(user) for user in users}
+        keys = to_keys(User, "user", ids)
+        names = {to_uid(key): "Deleted user" for key in keys}
+        names |= {to_uid(user.pk): get_name(user) for user in User.objects.filter(pk__in=keys)}
     else:
         keys = to_keys(Project, "project", ids)
         names = {to_group(project.pk): project.name for project in request.user.projects.filter(pk__in=keys)}

@@ -55,6 +55,11 @@ def test_another_spelling_of_a_uid_is_not_that_user(client: Client, user: User) 
     assert client.post("/chat/profiles", {"id": [f"user-0{user.pk}", user.pk], "type": 1}).json() == {}
 
 
+def test_a_deleted_user_is_not_shown_by_their_uid(client: Client, user: User) -> None:
+    uid = f"user-{user.pk + 1}"
+    assert client.post("/chat/profiles", {"id": [uid], "type": 1}).json() == {uid: {"name": "Deleted user"}}
+
+
 def test_names_are_escaped(client: Client, user: User) -> None:
     user.projects.create(name=MARKUP).members.add(User.objects.create_user("ben", last_name=MARKUP))
     page = client.get("/").text

@@ -135,6 +135,7 @@ async def test_only_the_backend_changes_a_card_and_that_calls_its_hook(
         ({"type": 2, "url": "https://files.example.com/1234567890/a.jpg"}, 0),
         (text_payload("Call (555) 010-0199"), 100),
         (text_payload("Write to ann@example.com"), 100),
+        (text_payload("Call 0170/1234567"), 100),
         (b"[]", 101),
         (b"\xff", 101),
     ],
@@ -204,11 +205,12 @@ async def test_an_export_has_all_pages_and_files_of_a_chat_that_the_user_has_lef
     await tasks.admin.send_message(deal.group, GROUP, {"type": 1001}, from_uid=deal.buyer)
     await tasks.admin.send_file(deal.group, GROUP, b"paid", name="receipt.txt", from_uid=deal.buyer)
     await tasks.admin.send_message(deal.group, GROUP, text_payload("not yours"), from_uid=deal.seller)
+    await tasks.admin.user_call(deal.buyer, "recall", await post(tasks, deal, "recalled"))
     await tasks.leave(deal.group, deal.buyer)
     payloads: list[bytes] = []
     while not payloads:
         with contextlib.suppress(RuntimeError, ApiUnavailable):
-            payloads = await tasks.export(deal.buyer)
+            payloads = [message.payload for message in await tasks.export(deal.buyer)]
     assert len(payloads) == len(set(payloads)) == 102
     [url] = [each["url"] for each in map(json.loads, payloads) if "url" in each]
     assert [piece async for piece in tasks.admin.download_file(url)] == [b"paid"]
