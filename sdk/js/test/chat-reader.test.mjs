@@ -400,6 +400,16 @@ chatTest("an open chat outside the list has no unread messages", async (world, t
   assert.deepEqual([textsOf(chat), chat.unread, client.unread], [["1", "2", "3"], 0, 0]);
 });
 
+chatTest("a chat outside the user's list is not listed after it was closed and synced", async (world, team) => {
+  team.fill(1);
+  team.isListed = false;
+  const { client, chat, close } = await world.start({ isOpen: true });
+  assert.deepEqual(client.chats, [chat]);
+  close();
+  await world.whileDisconnected();
+  assert.deepEqual(client.chats, []);
+});
+
 chatTest("if the backend refuses the list, an open chat counts the messages that it gets", async (world, team) => {
   world.answers.sync = failWith(403);
   const { chat } = await world.start({ isOpen: true });

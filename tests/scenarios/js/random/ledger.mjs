@@ -5,6 +5,18 @@ import { allChatsOf, chatsOf, GROUPS, toFields, toStoredFields, USERS } from "./
 /** A message id has the milliseconds since this time above its lowest 22 bits. */
 const ID_BASE_MS = 1_288_834_974_657;
 
+/** A read can overtake a snapshot. If that has kept the text's length, the deltas before it seem to continue it. */
+function continuesEarlierDraft(text, drafts) {
+  const bytes = Buffer.from(text);
+  const endsWithDeltasOf = (draft, start) =>
+    Buffer.from(draft).subarray(start, bytes.length).equals(bytes.subarray(start));
+  const starts = [...bytes.keys()].filter((start) => bytes[start - 1] === " ".charCodeAt(0));
+  return starts.some((start) => {
+    const index = drafts.findLastIndex((draft) => draft.startsWith(`${bytes.subarray(0, start)}`));
+    return drafts.slice(0, Math.max(index, 0)).some((draft) => endsWithDeltasOf(draft, start));
+  });
+}
+
 class Ledger {
   /** Faults that no later event can repair. */
   faults = new Set();
@@ -62,7 +74,7 @@ class Ledger {
       message.page = page === message.device.page ? page : message.page;
     } else if (type === "streamed") {
       const { drafts } = this.streams.get(clientMsgNo);
-      if (!drafts.some((draft) => draft.startsWith(text))) {
+      if (!drafts.some((draft) => draft.startsWith(text)) && !continuesEarlierDraft(text, drafts)) {
         this.faults.add(`${device.name}: ${clientMsgNo} shows "${text}", which does not begin "${drafts.at(-1)}"`);
       }
     } else {
