@@ -196,3 +196,19 @@ chatTest("the event stream omits what a blocked user streams", async (world, tea
   await world.pass();
   assert.deepEqual(senders, ["bot"]);
 });
+
+for (const [cause, undo] of Object.entries({
+  "this device": (_, client) => client.unblock("troll"),
+  "another device": (world) => world.pushEvent("blocks_changed"),
+})) {
+  chatTest(`the late answer to a block does not undo a later unblock by ${cause}`, async (world) => {
+    const { client } = await world.start();
+    const release = world.hold("block");
+    void client.block("troll");
+    await world.pass();
+    await undo(world, client);
+    await world.pass();
+    await release();
+    assert.deepEqual(client.blocked, []);
+  });
+}

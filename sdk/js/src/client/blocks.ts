@@ -20,7 +20,7 @@ export class Blocks {
   #set = new Set<string>();
   #isKnown = false;
   #isStale = false;
-  /** Rises with each change that a read in progress may lack. */
+  /** Rises with each answer that sets the list, and that a call in progress may therefore be older than. */
   #changesCount = 0;
 
   constructor(calls: Calls, background: Background, onChange: () => void) {
@@ -35,9 +35,15 @@ export class Blocks {
   }
 
   async change(uid: string, isBlocked: boolean): Promise<void> {
+    const changesCount = this.#changesCount;
     await this.#calls.call(isBlocked ? "block" : "unblock", { uid });
+    const isOvertaken = changesCount !== this.#changesCount;
     this.#changesCount++;
     this.#replace([...this.uids.filter((each) => each !== uid), ...(isBlocked ? [uid] : [])]);
+    if (isOvertaken) {
+      // The answer that has come meanwhile may have been about a later change.
+      this.refresh();
+    }
   }
 
   /** Takes the list from the storage, unless the server has been faster. */
@@ -72,6 +78,7 @@ export class Blocks {
         const changesCount = this.#changesCount;
         const uids = await this.#read();
         if (changesCount === this.#changesCount) {
+          this.#changesCount++;
           this.#isKnown = true;
           this.#replace(uids);
         } else {
