@@ -463,3 +463,23 @@ chatTest("the list shows no message from before the deletion of a chat as its la
   const { chat } = await world.start({ isOpen: true });
   assert.deepEqual([chat.messages.map((each) => each.text), chat.lastMessage], [["1"], undefined]);
 });
+
+chatTest("a chat beyond the list counts once if its entry comes before a later page", async (world, team) => {
+  const read = world.group("read elsewhere");
+  team.state.read_seq = team.fill(1).length;
+  read.fill(5);
+  world.group("newest").fill(1);
+  const { client } = await world.start({ chatCount: 2 });
+  // The chat gets a push, but no entry, and is beyond the list again when the connection returns.
+  world.answers.sync = () => new Promise(() => {});
+  team.post("pushed");
+  await world.pass();
+  world.answers = {};
+  world.pageCount = 1;
+  await world.whileDisconnected(() => {
+    read.state.read_seq = 5 + read.fill(1).length;
+    world.group("newest").state.read_seq = 1 + world.group("newest").fill(1).length;
+  });
+  await world.pass(35_000);
+  assert.equal(client.unread, 1);
+});

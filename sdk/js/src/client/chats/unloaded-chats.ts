@@ -60,6 +60,11 @@ export class UnloadedChats<Chat> {
     return Math.max(this.#unreadUnlisted + (hasIds ? this.#unreadWithId : 0), 0);
   }
 
+  /** Unlike `unread`, this also holds while the outdated entries of pending chats count more than the server does. */
+  get hasUnread(): boolean {
+    return this.unread > 0 || (this.#isTotalUsable && this.#unreadUnlisted > 0);
+  }
+
   /** Takes the count that an earlier start has stored. */
   restore(unread: number): void {
     this.#unreadUnlisted = unread;
