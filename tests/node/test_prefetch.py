@@ -146,6 +146,8 @@ READS = {
     "by seqs": lambda api: api.post("/messages", {**GROUP, "message_seqs": [3, 50, 99]}),
     "list": lambda api: api.post("/conversation/sync", {"uid": "b", "msg_count": 25}),
     "call history": lambda api: User(api).in_group("history", around=50, limit=60),
+    "call sync": lambda api: User(api).call("sync"),
+    "call sync by id": lambda api: User(api).in_group("sync"),
     "call messages": lambda api: User(api).in_group("messages", seqs=[3, 50, 99]),
 }
 
