@@ -235,6 +235,32 @@ outboxTest(
   },
 );
 
+outboxTest("a lost action that was stored again meanwhile is not left for the next start", async (tools) => {
+  const { world, team, storage, client, chat } = tools;
+  // A message that has waited causes an unread mark, and the acknowledgement of the next one changes that mark.
+  world.answers.unread = failWith(503);
+  client.pause();
+  await world.pass();
+  chat.send("a");
+  team.store("unseen");
+  client.resume();
+  await world.pass();
+  const [markKey] = waitingKeys(world);
+  const acknowledge = world.hold("send");
+  team.store("unseen");
+  chat.send("b");
+  await world.pass(2_500);
+  const { getItem } = storage;
+  world.values.delete(markKey);
+  delete world.answers.unread;
+  storage.getItem = (key) => {
+    setTimeout(acknowledge, 100, 0);
+    return getItem(key);
+  };
+  await world.pass(30_000);
+  assert.deepEqual([team.rows.length, waitingKeys(world)], [5, []]);
+});
+
 chatTest("a tab that has not heard of a logout stores nothing if the app's login has ended", async (world, team) => {
   let token = "valid";
   const { client } = await world.reload({ token: () => token });

@@ -202,9 +202,17 @@ export class ActionRegistry {
     }
   }
 
-  /** Gives up an action that is gone from the storage. Nothing is written, because a logout may have removed it. */
-  failLost(item: Item): void {
+  /**
+   * Gives up an action that is gone from the storage. Nothing is written, because a logout may have removed it.
+   *
+   * isWrittenAgain: this tab has changed and stored the action since, so the next start would send it.
+   */
+  failLost(item: Item, isWrittenAgain: boolean): void {
     const error = giveUp("lost", "another tab has sent or discarded it, or the storage has lost it");
+    if (isWrittenAgain) {
+      this.fail(item, error);
+      return;
+    }
     const isUnobserved = this.#isUnobserved(item);
     this.failHere(item, error);
     if (isUnobserved) {

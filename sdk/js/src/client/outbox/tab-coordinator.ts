@@ -188,7 +188,8 @@ export class TabCoordinator {
       this.#items.endHere(item, { sent: item.found });
     } else {
       // The browser may have evicted it, so it must not vanish. The user may have discarded it, so it must not be sent.
-      item.delay(EXPLANATION_MS, () => this.#items.failLost(item));
+      const { saving } = item;
+      item.delay(EXPLANATION_MS, () => this.#items.failLost(item, item.saving !== saving));
     }
   }
 
