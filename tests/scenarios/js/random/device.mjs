@@ -52,7 +52,7 @@ export class Device {
     return Boolean(this.settings.isForwarded) && !this.settings.options.hideDeleted;
   }
 
-  /** start: the ledger's `generation`, and the last `seqs` of the chats before the page. */
+  /** start: the ledger's `generation`, the last `seqs` of the chats before the page, and its `timeMs`. */
   async start(openChats = [], start = undefined) {
     const page = { link: new Link(), received: [], start, lastSync: undefined };
     const options = { ...this.settings.options, ...(await this.#createLogin(page.link)), uid: this.uid };

@@ -1,15 +1,23 @@
 /** The comparison of a page's events "message" with the history of each chat. */
 import { OWNS_SERVER } from "./environment.mjs";
-import { ledger } from "./ledger.mjs";
+import { ledger, readStoredMs } from "./ledger.mjs";
+
+/** A client learns the server's time from its login, so it may be this much too early. */
+const LOGIN_DELAY_MS = 200;
 
 /** Yields a problem unless each message of other users has come once and in order, and none from before the page. */
-export function* checkEvents({ uid, page, isListening }, fresh) {
+export function* checkEvents({ uid, page, isListening, chatCount }, fresh) {
   for (const [chat, { messages, firstSeq }] of isListening ? Object.entries(fresh.chats) : []) {
     const received = page.received.filter((each) => each.chat === chat);
     const seqs = received.map((each) => each.messageSeq);
     const hasLeft = ledger.leftGroups.has(`${uid} ${chat}`);
+    const { start } = page;
+    const isBeforeStart = start.generation === ledger.generation && seqs[0] <= start.seqs[chat];
+    // Beyond a limited list, only the time tells old messages from new ones.
+    const mayLookNew =
+      isBeforeStart && chatCount && readStoredMs(received[0].messageId) > start.timeMs - LOGIN_DELAY_MS;
     // In a cluster, a node that lags may push a message from before the login.
-    if (OWNS_SERVER && !hasLeft && page.start.generation === ledger.generation && seqs[0] <= page.start.seqs[chat]) {
+    if (OWNS_SERVER && !hasLeft && isBeforeStart && !mayLookNew) {
       yield `${chat} has delivered message ${seqs[0]} from before the start`;
     }
     const { lastSync } = page;

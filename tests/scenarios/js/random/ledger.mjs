@@ -5,6 +5,8 @@ import { allChatsOf, chatsOf, GROUPS, toFields, toStoredFields, USERS } from "./
 /** A message id has the milliseconds since this time above its lowest 22 bits. */
 const ID_BASE_MS = 1_288_834_974_657;
 
+export const readStoredMs = (messageId) => Number(BigInt(messageId) >> 22n) + ID_BASE_MS;
+
 /** A read can overtake a snapshot. If that has kept the text's length, the deltas before it seem to continue it. */
 function continuesEarlierDraft(text, drafts) {
   const bytes = Buffer.from(text);
@@ -45,7 +47,7 @@ class Ledger {
 
   /** Whether a message was stored in the present generation. */
   isOfPresentData(messageId) {
-    return Number(BigInt(messageId) >> 22n) + ID_BASE_MS > this.#replacedAtMs;
+    return readStoredMs(messageId) > this.#replacedAtMs;
   }
 
   /** Takes a client's warning that the server has lost messages. */

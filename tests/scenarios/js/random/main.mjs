@@ -75,7 +75,7 @@ async function startPage(device, dice) {
   }
   log.push(`${device.name} starts a page with [${openChats}] and ${JSON.stringify(device.settings)}`);
   const seqs = OWNS_SERVER && device.isListening ? await ledger.readLastSeqs(device.uid) : {};
-  await device.start(openChats, { generation: ledger.generation, seqs });
+  await device.start(openChats, { generation: ledger.generation, seqs, timeMs: Date.now() });
 }
 
 /** busyIndex: half of a round's steps concern this chat, so that they meet. */
