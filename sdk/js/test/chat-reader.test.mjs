@@ -379,6 +379,33 @@ chatTest("an own message that waits before the first page gets its text from the
   assert.deepEqual(textsOf(chat), ["missed", "card ****", "last"]);
 });
 
+chatTest("a deleted chat costs a listener no read after a reconnect", async (world, team) => {
+  team.fill(1);
+  const { chat } = await world.start({ listens: true });
+  team.state.first_seq = 2;
+  await Promise.all([chat.delete(), world.pass()]);
+  assert.deepEqual((await world.callsOf(() => world.whileDisconnected())).sort(), ["blocked", "sync"]);
+});
+
+chatTest("a closed chat follows retention in the deleted messages that a backend shows", async (world, team) => {
+  const [first, second] = team.fill(3);
+  team.state.first_seq = 3;
+  let deleted = [first, second];
+  const login = { url: "ws://test", uid: "ann", token: "", calls: ["sync"] };
+  const backend = async (name, body) => {
+    const answer = name === "session" ? login : structuredClone(world.answer(name, body));
+    const messages = name === "history" && { messages: [...deleted, ...answer.messages] };
+    return { ...answer, ...messages, ...(answer.first_seq && { first_seq: deleted[0].message_seq }) };
+  };
+  const { client, chat, close } = await world.start({ backend, isOpen: true, listens: true });
+  close();
+  await world.pass();
+  deleted = [second];
+  team.state.members++;
+  await Promise.all([client.refresh(), world.pass()]);
+  assert.deepEqual(textsOf(chat), ["2", "3"]);
+});
+
 chatTest("an entry causes no read of the edits that its chat has already read", async (world, team) => {
   const [row] = team.fill(2);
   team.state.read_seq = 2;

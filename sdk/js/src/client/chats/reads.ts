@@ -49,7 +49,7 @@ export interface Situation {
   hasEntryCursor: boolean;
   /** The chat is known to have messages on the server. */
   hasMessages: boolean;
-  /** The client has delivered a message of the chat, or has a cursor for its changes. */
+  /** The client has delivered a message of the chat or has a cursor for its changes, and has something to keep current. */
   hasBegun: boolean;
   hasPins: boolean;
 }
