@@ -101,7 +101,7 @@ export class ContextPlatform {
       return this.#storageQueue;
     };
     const write = (key, text) => {
-      trace(page.name, `stores ${key} ${text?.replaceAll("\n", " ")}`);
+      trace(page.name, text === undefined ? `removes ${key}` : `stores ${key} ${text.replaceAll("\n", " ")}`);
       if (text === undefined) {
         this.#values.delete(key);
       } else {
