@@ -91,7 +91,8 @@ def revoke_old_tokens(user_id: Key) -> bool:
 def finish_deletion(deletion: Deletion) -> bool:
     """Erase the account of a deleted user, and remove the record of a user or project that has been synced."""
     if deletion.kind == "user":
-        exists = User.objects.filter(pk=deletion.object_id).exists
+        # A custom `objects` may hide users who still exist, as after a soft deletion.
+        exists = User._base_manager.filter(pk=deletion.object_id).exists
         if not sync(to_uid(deletion.object_id), exists, erase_if_deleted):
             return False
     deletion.delete()

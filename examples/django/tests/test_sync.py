@@ -170,6 +170,17 @@ def test_the_command_erases_deleted_users_and_then_removes_the_records(
     assert not can_log_in(ben.pk)
 
 
+def test_the_command_erases_no_user_whom_a_custom_manager_hides(
+    wukong: AdminClient, project: Project, ben: User, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    group = to_group(project.pk)
+    asyncio.run(wukong.send_message(group, ChannelType.GROUP, text_payload("hello"), from_uid=to_uid(ben.pk)))
+    Deletion.objects.create(kind="user", object_id=ben.pk)
+    monkeypatch.setattr(User, "objects", User.objects.exclude(pk=ben.pk))  # as after a soft deletion
+    call_command("sync_chat")
+    assert not asyncio.run(wukong.last_message(group, ChannelType.GROUP)).recalled
+
+
 @pytest.mark.parametrize(
     ("change", "timeouts_count"),
     [
