@@ -14,7 +14,7 @@ from tests.support.skips import require_programs
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 SEEDS = seeds(range(1, 41))
-"""They take about three minutes of one core."""
+"""The seeds that CI replays. They take about three minutes of one core."""
 BATCH_COUNT = 5
 """The seeds that share the start of a program."""
 

@@ -1,4 +1,4 @@
-"""What the elements and the SDKs show of a message, an edit or a reaction that a real pre-send hook rejects."""
+"""Rejections of messages, edits and reactions by a real pre-send hook, as the elements and the SDKs report them."""
 
 import asyncio
 import contextlib

@@ -29,7 +29,6 @@ class Connection(asyncio.Transport):
     def __init__(self, protocol: asyncio.Protocol, emit: Callable[..., None]):
         super().__init__({"peername": ("127.0.0.1", 40_000), "sockname": ("127.0.0.1", 1), "socket": _NoSocket()})
         self._protocol, self._emit = protocol, emit
-        self._written = b""
         self._is_closed = False
         protocol.connection_made(self)
 
@@ -88,6 +87,10 @@ class WebSocketConnection(Connection):
 
 class HttpConnection(Connection):
     """Carries one request. In HTTP/1.0, the response has no chunks and ends with the connection."""
+
+    def __init__(self, protocol: asyncio.Protocol, emit: Callable[..., None]):
+        super().__init__(protocol, emit)
+        self._written = b""
 
     def request(self, method: str, path: str, headers: dict[str, str], text: str):
         body = text.encode()

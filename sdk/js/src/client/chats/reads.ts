@@ -49,8 +49,10 @@ export interface Situation {
   hasEntryCursor: boolean;
   /** The chat is known to have messages on the server. */
   hasMessages: boolean;
-  /** The client has delivered a message of the chat or has a cursor for its changes, and has something to keep current. */
+  /** The client has delivered a message of the chat, or has a cursor for its changes. */
   hasBegun: boolean;
+  /** The chat has neither an entry nor a message, so nothing in it can be out of date. */
+  isBlank: boolean;
   hasPins: boolean;
 }
 
@@ -76,7 +78,7 @@ export function findReads(cause: Cause, seq: number, chat: Situation, refresh: F
         return refresh(cause, seq, chat);
       }
       // Without a cursor in the entry, the client has to assume that messages were edited.
-      return chat.hasBegun && !chat.hasEntryCursor ? findReads("edited", seq, chat, refresh) : {};
+      return chat.hasBegun && !chat.isBlank && !chat.hasEntryCursor ? findReads("edited", seq, chat, refresh) : {};
     case "unlisted":
       return chat.isOpen && chat.isLoaded ? refresh(cause, seq, chat) : { newest: chat.isFollowed };
     case "message_updated":

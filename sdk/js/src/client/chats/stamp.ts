@@ -1,8 +1,9 @@
 /**
  * The stamp of a chat's messages: the state of the chat on the server that they show.
  *
- * Only an answer that has brought the messages up to date changes it. Comparing it with an entry therefore tells whether
- * they are out of date, whatever entries the chat has had or missed in between.
+ * It comes from the answers that bring the messages up to date. An entry sets it only if the chat has no cursor yet, or
+ * drops its messages. Comparing it with an entry therefore tells whether the messages are out of date, whatever entries
+ * the chat has had or missed in between.
  */
 import type { Entry } from "../answers.js";
 

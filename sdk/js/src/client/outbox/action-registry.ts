@@ -5,7 +5,7 @@ import type { ChatList } from "../chats/chat-list.js";
 import type { Commands } from "../commands.js";
 import type { Context } from "../context.js";
 import { errorCode, withCode } from "../error-code.js";
-import { ActionFailed, BackendError, giveUp, Refused } from "../errors.js";
+import { ActionFailed, BackendError, Refused } from "../errors.js";
 import type { Options } from "../options.js";
 import { decode, encode } from "../payload.js";
 import type { Action, Change, Failure, Origin, Sending } from "./action.js";
@@ -202,17 +202,8 @@ export class ActionRegistry {
     }
   }
 
-  /**
-   * Gives up an action that is gone from the storage. Nothing is written, because a logout may have removed it.
-   *
-   * isWrittenAgain: this tab has changed and stored the action since, so the next start would send it.
-   */
-  failLost(item: Item, isWrittenAgain: boolean): void {
-    const error = giveUp("lost", "another tab has sent or discarded it, or the storage has lost it");
-    if (isWrittenAgain) {
-      this.fail(item, error);
-      return;
-    }
+  /** Gives up an action that is gone from the storage. Nothing is written, because a logout may have removed it. */
+  failLost(item: Item, error: Error): void {
     const isUnobserved = this.#isUnobserved(item);
     this.failHere(item, error);
     if (isUnobserved) {

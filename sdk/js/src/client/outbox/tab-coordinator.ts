@@ -189,7 +189,15 @@ export class TabCoordinator {
     } else {
       // The browser may have evicted it, so it must not vanish. The user may have discarded it, so it must not be sent.
       const { saving } = item;
-      item.delay(EXPLANATION_MS, () => this.#items.failLost(item, item.saving !== saving));
+      item.delay(EXPLANATION_MS, () => {
+        const error = giveUp("lost", "another tab has sent or discarded it, or the storage has lost it");
+        if (item.saving === saving) {
+          this.#items.failLost(item, error);
+        } else {
+          // This tab has changed and stored the action since, so the next start would send it.
+          this.#items.fail(item, error);
+        }
+      });
     }
   }
 
