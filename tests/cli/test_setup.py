@@ -1,6 +1,7 @@
 """`wukong setup`, which every test points at a root directory of its own."""
 
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -16,6 +17,7 @@ from tests.cli.conftest import RunWukong
 from tests.support.certificates import write_certificate
 from tests.support.debian import program
 from tests.support.nginx import stream_module
+from tests.support.second_user import NOBODY
 from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.services import render_backup_unit
 
@@ -382,3 +384,27 @@ def test_a_link_that_appears_while_setup_asks_is_not_followed(tmp_path: Path) ->
     with pytest.raises(OSError):
         plan.apply()
     assert not (tmp_path / "etc/logs").exists()
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can create a link of another user")
+@pytest.mark.parametrize("name", ["backups", JOB_SETTINGS])
+def test_a_link_of_the_servers_user_is_refused_behind_a_link_of_root(machine: Machine, name: str) -> None:
+    own, foreign, drop_in = (machine.root / each for each in (name, "var/lib/wukong/moved", "etc/cron.d"))
+    for link, target in ((own, foreign), (foreign, drop_in)):
+        link.parent.mkdir(parents=True, exist_ok=True)
+        link.symlink_to(target)
+    os.lchown(foreign, NOBODY, NOBODY)
+    result = machine.run("--only", "backup", "--yes")
+    assert result.exit_code == 1 and "belongs to another user" in result.stderr and not drop_in.exists()
+
+    foreign.unlink()
+    machine.set_up("--only", "backup")
+    assert own.is_symlink() and foreign.exists()
+
+
+def test_a_private_file_is_not_written_through_a_link_that_appears_while_setup_asks(tmp_path: Path) -> None:
+    plan = Plan(tmp_path)
+    plan.add_file(Path("/backup.env"), "A=1\n", is_private=True)
+    (tmp_path / "backup.env").symlink_to(tmp_path / "profile")
+    plan.apply()
+    assert not (tmp_path / "profile").exists()

@@ -39,7 +39,7 @@ class Change(NamedTuple):
     """Describes what is replaced. Empty if the path does not exist yet."""
     is_for_nginx: bool = False
     real_path: Path | None = None
-    """For a directory, where the path's symbolic links led when it was planned."""
+    """For a directory or a private file, where the path's symbolic links led when it was planned."""
 
 
 class UnusualDirectory(NamedTuple):
@@ -80,8 +80,7 @@ class Plan:
 
     def add_file(self, path: Path, text: str, *, is_private: bool = False, is_for_nginx: bool = False) -> None:
         old, target = self.read(path), self.locate(path)
-        if is_private:
-            _refuse_foreign_link(target)
+        real = _follow_own_links(target) if is_private else None
         if old == text:
             self.unchanged.append(target)
             return
@@ -91,7 +90,7 @@ class Plan:
                 "parts"
             )
         difference = "" if old is None else _describe_difference(target, old, text, hides_values=is_private)
-        self.changes.append(Change(target, text, is_private, difference, is_for_nginx))
+        self.changes.append(Change(target, text, is_private, difference, is_for_nginx, real))
 
     def add_directory(self, path: Path, setting: str = "") -> None:
         """Give the server's user a directory that is missing or empty, such as a new disk's.
@@ -108,7 +107,7 @@ class Plan:
                 return
             difference = f"{target}: the owner becomes {USER}, and the mode 700"
         if not setting:
-            _refuse_foreign_link(target)
+            real = _follow_own_links(target)
         self.changes.append(Change(target, None, True, difference, real_path=real))
         root = self.root.resolve()
         place = str("/" / real.relative_to(root) if real.is_relative_to(root) else real)
@@ -178,13 +177,18 @@ def _apply_reversibly(change: Change, undo: ExitStack) -> None:
     undo.callback(path.unlink if old is None else partial(_apply, change._replace(text=old), None))
 
 
-def _refuse_foreign_link(path: Path) -> None:
-    """The server's user must not choose what it is given."""
-    for each in (path, *path.parents):
-        if each.is_symlink() and each.lstat().st_uid not in (0, os.geteuid()):
+def _follow_own_links(path: Path) -> Path:
+    """Resolve a path, but refuse the links of other users, because the server's user must not choose what it gets."""
+    real = Path("/")
+    for name in path.absolute().parts:
+        if not (real := Path(os.path.normpath(real / name))).is_symlink():
+            continue
+        if real.lstat().st_uid not in (0, os.geteuid()):
             raise WukongError(
-                f"{each} is a symbolic link that belongs to another user; remove it, or create it as root"
+                f"{real} is a symbolic link that belongs to another user; remove it, or create it as root"
             )
+        real = _follow_own_links(real.parent / real.readlink())
+    return real
 
 
 def find_user() -> pwd.struct_passwd:
@@ -203,11 +207,11 @@ def _describe_difference(path: Path, old: str, new: str, *, hides_values: bool) 
 
 
 def _apply(change: Change, owner: pwd.struct_passwd | None) -> None:
-    if change.text is None:
-        _make_directory(change.real_path or change.path, owner)
-        return
     # A link stays, and its target gets the change.
-    path = change.path.resolve()
+    path = change.real_path or change.path.resolve()
+    if change.text is None:
+        _make_directory(path, owner)
+        return
     path.parent.mkdir(parents=True, exist_ok=True)
     old = path.stat() if path.exists() else None
     usual_mode = stat.S_IMODE(old.st_mode) if old else 0o644
