@@ -27,13 +27,13 @@ class ProxyCertificate:
         """Check the certificate until cancelled. Returns immediately if the URL can't belong to a TLS proxy."""
         try:
             parts = urlsplit(url)
-            port = parts.port or 443
+            name, port = (parts.hostname or "").encode("idna").decode(), parts.port or 443
         except ValueError:
             return  # the configuration checks only the scheme
-        if parts.scheme != "wss" or not parts.hostname or port == own_wss_port:
+        if parts.scheme != "wss" or not name or port == own_wss_port:
             return
         while True:
-            self._expires_at_s = await _find_expiry_s(parts.hostname, port)
+            self._expires_at_s = await _find_expiry_s(name, port)
             await asyncio.sleep(CHECK_INTERVAL_S)
 
 
@@ -79,6 +79,6 @@ def _read_expiry_s(encoded: bytes, name: str) -> float | None:
         return None
     covered = {each.lower() for each in names.get_values_for_type(x509.DNSName)}
     covered |= {str(each) for each in names.get_values_for_type(x509.IPAddress)}
-    ascii_name = name.encode("idna").decode().removesuffix(".")
-    wildcard = f"*.{ascii_name.partition('.')[2]}"
-    return certificate.not_valid_after_utc.timestamp() if covered & {ascii_name, wildcard} else None
+    name = name.removesuffix(".")
+    wildcard = f"*.{name.partition('.')[2]}"
+    return certificate.not_valid_after_utc.timestamp() if covered & {name, wildcard} else None

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.certificates import write_certificate
 from tests.support.server import ServerProcess, changed, free_ports
-from tests.support.waiting import until
+from tests.support.waiting import TIMEOUT_S, until
 from wukong.api.monitoring.status import ClusterStatus
 from wukong.app import proxy_certificate
 from wukong.app.proxy_certificate import ProxyCertificate
@@ -109,9 +109,11 @@ async def test_a_proxy_that_listens_only_on_ipv6_is_found(proxy: Proxy) -> None:
         await until(lambda: days() == 5)
 
 
-@pytest.mark.parametrize("url", ["", "ws://im.example.com:{}", "wss://im.example.com:x{}", "wss://[:{}", "wss://:{}"])
+@pytest.mark.parametrize(
+    "url", ["", "ws://im.example.com:{}", "wss://im.example.com:x{}", "wss://[:{}", "wss://:{}", "wss://.com:{}"]
+)
 async def test_a_url_that_names_no_tls_server_is_not_watched(proxy: Proxy, url: str) -> None:
-    async with proxy.listening():
+    async with proxy.listening(), asyncio.timeout(TIMEOUT_S):
         await ProxyCertificate().watch(url.format(proxy.port), 0)
 
 
