@@ -5,6 +5,7 @@ import shlex
 import shutil
 import signal
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -231,6 +232,25 @@ def test_a_second_run_refuses_an_earlier_result_that_does_not_fit_any_more(recov
     shutil.rmtree(data_dir)
     succeed(recovery.restore())
     recovery.start_server()
+
+
+def test_a_second_run_offers_no_override_that_the_site_has_removed_since(recovery: Recovery) -> None:
+    for name in (OVERRIDE.replace("override", "removed"), OVERRIDE):
+        recovery.save_settings({name: "[Service]\n"})
+        succeed(recovery.restore())
+    assert [each.name for each in (recovery.root / "etc/wukong-restore").rglob("*.conf")] == ["override.conf"]
+
+
+@pytest.mark.cluster
+def test_the_backups_of_a_cluster_are_refused_even_if_the_configuration_lists_no_other_node(
+    starts_server: None, tmp_path: Path
+) -> None:
+    """The first node has such a configuration if the others have joined through cluster.seed."""
+    with closing(Site(tmp_path, 1, ROOT, 3, None)) as site:
+        site.cluster.start()
+        recovery = Recovery(site)
+        succeed(recovery.run_job())
+        recovery.check_refusal("a cluster of 3 nodes")
 
 
 def test_a_snapshot_that_is_dated_in_the_future_does_not_hide_the_backups_of_a_recovered_site(

@@ -6,6 +6,7 @@ This module is root's part. It trusts nothing that comes from the child process:
 import os
 import pwd
 import re
+import shutil
 import tempfile
 import time
 from contextlib import suppress
@@ -152,7 +153,7 @@ def _load(name: str, content: bytes) -> Config:
                 f"{name} cannot be used on this machine. Fix the cause below, or pass a corrected file with --config. "
                 "`restic dump --tag wukong-settings latest wk.yaml` prints the saved file"
             )
-            raise with_details(failure, "\n".join(error.errors)) from None
+            raise with_details(failure, "\n".join(error.errors).replace(str(file), name)) from None
 
 
 def _describe_settings(found: Found, given: Path | None) -> str:
@@ -166,6 +167,8 @@ def _describe_settings(found: Found, given: Path | None) -> str:
 def _keep_for_comparison(plan: Plan, files: dict[str, bytes]) -> None:
     """Put the files into root's folder. Installed unread, they would let the job's user run programs as root."""
     plan.locate(restore_advice.SAVED_FOLDER).mkdir(mode=0o700, parents=True, exist_ok=True)
+    # An earlier run, such as a rehearsal, may have saved an override that the site has removed since.
+    shutil.rmtree(plan.locate(restore_advice.SAVED_FOLDER / "etc"), ignore_errors=True)
     for name, content in files.items():
         plan.add_file(restore_advice.SAVED_FOLDER / name, content.decode(errors="surrogateescape"))
     plan.apply()

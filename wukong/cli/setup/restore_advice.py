@@ -54,7 +54,8 @@ def list_next_steps(plan: Plan, config: Config, saved: list[str], missing_files:
     host, sites = _find_host(config), [name for name in saved if name in NGINX_FILES]
     notes = [f"Not restored, because no backup has an intact copy: {missing_files}."] if missing_files else []
     notes.append(
-        "Nothing was started. In a rehearsal, stop here. Continue only if the old machine is off and stays off, "
+        "Nothing was started. In a rehearsal, stop here, and delete the restored and fetched files, because they "
+        "contain your secrets and your users' messages. Continue only if the old machine is off and stays off, "
         "because a second server repeats webhooks, and its backup job makes the other machine's job fail."
     )
     listeners = filter(None, (config.tcp_addr, config.ws_addr, config.wss_addr))

@@ -13,8 +13,10 @@ import msgspec
 
 from wukong.backup.access import LOST_AND_FOUND
 from wukong.backup.lineage import Lineage
+from wukong.backup.manifest import find_rows
 from wukong.backup.restore import Target, restore, restored_formation
 from wukong.backup.restore_point import RestorePoint, choose_point
+from wukong.channel.schema import row_keys
 from wukong.channel.state import State
 from wukong.cli.backup.job_directory import JobDirectory
 from wukong.cli.backup.new_store import NewStore
@@ -140,6 +142,9 @@ class DataRestore:
             raise Refusal(f"{self._backups} contains two installations, or backups that have diverged")
         on_progress = ProgressLine("checking the backups", report_progress)
         lineage, point = choose_point(self._backups, None, partial(on_progress, 0))
+        # The configuration doesn't list the nodes that have joined through cluster.seed.
+        if (node_count := len(find_rows(*point.sources[0].rows, [row_keys.NODE]))) > 1:
+            raise Refusal(f"the backups are those of a cluster of {node_count} nodes")
         if (files := point.backup.manifest.files) and files.store == "bucket":
             raise Refusal("the uploaded files are in a bucket")
         if len(point.sources) != self._config.wukong.slot_count:
