@@ -1,8 +1,11 @@
 """The table files that a restore writes, in its own process and in children."""
 
+import errno
+import os
 import random
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import psutil
 import pytest
@@ -119,6 +122,20 @@ def test_the_tables_have_filters_and_small_partitions_in_the_last_level(tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_links", [True, False])
+def test_tables_are_copied_only_without_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_links: bool) -> None:
+    """If RocksDB tried a link on exFAT, it would get this error, and give up."""
+    if not has_links:
+        monkeypatch.setattr(os, "link", Mock(side_effect=OSError(errno.EPERM, "Operation not permitted")))
+    write_tables(tmp_path / "tables", b"", [[(b"key", b"value")]])
+    (table,) = (tmp_path / "tables").iterdir()
+    inode = table.stat().st_ino
+    with closing(RocksStore(tmp_path / "store", block_cache_bytes=MIB)) as store:
+        store.ingest([table])
+        assert store.get(b"key") == b"value"
+    assert [each.stat().st_ino == inode for each in tmp_path.glob("store/*.sst")] == [has_links]
+
+
 def test_the_longest_ids_share_partitions(tmp_path: Path) -> None:
     rows = [(bytes(65_535) + number.to_bytes(8, "big"), b"") for number in range(400)]
     with ingested(tmp_path, rows, 4) as store:
