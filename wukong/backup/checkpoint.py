@@ -11,7 +11,7 @@ import subprocess
 from collections.abc import AsyncGenerator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from wukong.backup.framing import END_FRAME, content_bytes, encode_pairs
 from wukong.limits import MIB
@@ -31,6 +31,13 @@ _MANIFEST_LIMIT_BYTES: Final = 8 * MIB
 _ROW_PROCESS: Final = "wukong.backup.row_process"
 
 
+class _Pipe(NamedTuple):
+    """The node's end of its connection to the child process."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+
 class Checkpoint:
     """A checkpoint, and the child process that reads its rows. `close` deletes it."""
 
@@ -39,7 +46,7 @@ class Checkpoint:
         # One thread does all blocking work in order, so nothing can write to the folder after its deletion.
         self._thread = ThreadPoolExecutor(1, "checkpoint")
         self._child: subprocess.Popen[bytes] | None = None
-        self._pipe: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
+        self._pipe: _Pipe | None = None
         self._next_start: bytes | None = None
         """The key with which the child's unread frames begin, if that is the start of a slot."""
         self._is_closed = False
@@ -58,17 +65,17 @@ class Checkpoint:
         self._next_start = None
         if pipe is None:
             pipe = await self._start_child(frame_bytes)
-            pipe[1].write(encode_pairs(zip(prefixes, [start, *prefixes[1:]], strict=True)))
-            pipe[1].write_eof()
+            pipe.writer.write(encode_pairs(zip(prefixes, [start, *prefixes[1:]], strict=True)))
+            pipe.writer.write_eof()
         try:
-            while (head := await pipe[0].readexactly(len(END_FRAME))) != END_FRAME:
-                yield head + await pipe[0].readexactly(content_bytes(head))
+            while (head := await pipe.reader.readexactly(len(END_FRAME))) != END_FRAME:
+                yield head + await pipe.reader.readexactly(content_bytes(head))
         except asyncio.IncompleteReadError:
             raise OSError("the process that reads the rows has ended") from None
         if pipe is self._pipe and len(prefixes) > 1:
             self._next_start = prefixes[1]
 
-    async def _start_child(self, frame_bytes: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    async def _start_child(self, frame_bytes: int) -> _Pipe:
         def replace_child() -> socket.socket:
             self._end_child()
             own_end, child_end = socket.socketpair()
@@ -77,7 +84,7 @@ class Checkpoint:
 
         if await is_package_replaced():
             raise OSError("another version of Wukong is installed now")
-        pipe = await asyncio.open_unix_connection(sock=await self.run(replace_child))
+        pipe = _Pipe(*await asyncio.open_unix_connection(sock=await self.run(replace_child)))
         self._close_pipe()
         self._pipe = pipe
         if self._is_closed:
@@ -87,7 +94,7 @@ class Checkpoint:
 
     def _close_pipe(self) -> None:
         if self._pipe is not None:
-            self._pipe[1].transport.abort()
+            self._pipe.writer.transport.abort()
         self._pipe = self._next_start = None
 
     def _end_child(self) -> None:
