@@ -69,6 +69,21 @@ def test_a_restored_directory_has_the_rows_and_a_log_and_belongs_to_the_node(tmp
         assert [log.members_now() for log in wal.logs] == [members] * 2
 
 
+def test_other_users_cannot_read_the_data_in_a_public_directory(tmp_path: Path, backup: Backup) -> None:
+    (directory := tmp_path / "data").mkdir()
+    restore(point_of(backup.path), Target(1, directory), FORMATION)
+    assert [path.name for path in directory.iterdir() if path.stat().st_mode & 0o077] == []
+
+
+def test_the_names_of_new_directories_are_synced(
+    tmp_path: Path, backup: Backup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced: list[Path] = []
+    monkeypatch.setattr("wukong.store.datadir.fsync_directory", synced.append)
+    restore(point_of(backup.path), Target(1, tmp_path / "root" / "data"), FORMATION)
+    assert {tmp_path, tmp_path / "root"} <= set(synced)
+
+
 def test_log_entries_are_applied_to_the_restored_rows(tmp_path: Path, backup: Backup) -> None:
     newest = later(backup, [entry_pair(10, 2, b"\1"), entry_pair(11, 4, b"\1")], 11)
     restore(point_of(newest.path), Target(1, tmp_path / "data"), FORMATION)
@@ -102,7 +117,7 @@ def test_no_node_starts_in_the_directory_of_a_restore_that_was_killed(tmp_path: 
         shutil.copytree(tmp_path / "data", tmp_path / "killed", dirs_exist_ok=True)
 
     restore(point_of(backup.path), Target(1, tmp_path / "data"), FORMATION, copy_as_it_is)
-    with pytest.raises(DataError, match=r"no node\.json"):
+    with pytest.raises(DataError, match=r"no node\.json.* If a restore into it was interrupted"):
         DataDir(tmp_path / "killed", node_id=1, slot_count=2)
     with pytest.raises(DataError, match="not empty"):
         check_empty(tmp_path / "killed")
