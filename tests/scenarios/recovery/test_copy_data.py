@@ -3,11 +3,13 @@
 import asyncio
 import os
 import random
+import signal
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.scenarios.backups import fill, wukong
 from tests.scenarios.recovery.data_copies import (
@@ -295,6 +297,37 @@ async def test_a_killed_copy_never_starts_and_a_second_run_deletes_its_remains(n
     await check_no_start()
     await copy_data(node, peer)
     await asyncio.to_thread(node.start)
+
+
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
+async def test_a_stop_signal_deletes_the_copy_and_releases_the_peer(nodes: Nodes, number: signal.Signals) -> None:
+    peer = await nodes.start()
+    node = nodes.make(2, peer)
+    async with paused_copy(node, peer) as command:
+        command.send_signal(number)
+        command.send_signal(signal.SIGCONT)
+        assert await asyncio.to_thread(command.wait, TIMEOUT_S)
+    assert not any(node.data_dir.iterdir())
+    await copy_data(node, peer)
+
+
+async def test_other_users_cannot_read_a_copy_in_a_public_directory(nodes: Nodes) -> None:
+    peer = await nodes.start()
+    await build_index(peer)
+    node = nodes.make(2, peer)
+    node.data_dir.mkdir(parents=True)
+    await run_command(copy_arguments(node, peer), before="import os; os.umask(0o022)")
+    assert [path.name for path in node.data_dir.iterdir() if path.stat().st_mode & 0o077] == []
+
+
+@pytest.mark.skipif(bool(os.geteuid()), reason="other users are expected to run the server themselves")
+async def test_root_does_not_copy_into_its_own_home_by_default(nodes: Nodes, tmp_path: Path) -> None:
+    peer = await nodes.start()
+    (config := tmp_path / "wk.yaml").write_text(yaml.safe_dump(nodes.make(2, peer).settings))
+    arguments = ["cluster", "copy-data", "--config", str(config), "--api", peer.http_url]
+    with_home = f"import os; os.environ['HOME'] = {str(tmp_path / 'home')!r}"
+    assert "Set rootDir" in await run_command(arguments, before=with_home, fails=True)
+    assert not (tmp_path / "home").exists()
 
 
 @pytest.mark.skipif(bool(os.geteuid()), reason="only root can write files for another user")

@@ -1,6 +1,8 @@
 """`wukong cluster copy-data`: its options. The work is in data_download.py."""
 
 import os
+import signal
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -31,7 +33,17 @@ def copy_data(
     from wukong.cli.cluster.data_download import copy_from_node
     from wukong.config import load_config
 
-    config, _ = load_config(config_file, os.environ, local_defaults=False, detect_ip=str, reads_key_files=False)
+    load = partial(load_config, config_file, local_defaults=False, detect_ip=str, reads_key_files=False)
+    config, _ = load(os.environ)
     if config.cluster.is_front:
         raise ValueError(f"{config_file} is the configuration of a front, which stores no data; just start it")
+    if not os.geteuid() and load({**os.environ, "HOME": "/nonexistent"})[0].data_dir != config.data_dir:
+        raise ValueError(
+            f"the data would be copied to {config.data_dir}, where only a server of root would find it. Set rootDir in "
+            f"{config_file} to an absolute path, or run this command as the server's user"
+        )
+    # Clean up as after Ctrl-C, because no erasure reaches the remains of a copy. nohup's choice stays.
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler)
     return run(copy_from_node(config, options.parse_api_urls(api), token or config.manager_token), as_json=as_json)

@@ -114,7 +114,7 @@ def _warn_of_likely_mistakes(start: CopyStart, config: Config) -> None:
 async def _download(admin: FailoverClient, start: CopyStart, directory: Path, update: ProgressCallback) -> None:
     done_bytes, total_bytes = 0, sum(start.files.values())
     for name, size_bytes in start.files.items():
-        (directory / name).parent.mkdir(exist_ok=True)
+        (directory / name).parent.mkdir(mode=0o700, exist_ok=True)
         body = {"id": start.backup.id, "name": name, "offset": 0}
         with (directory / name).open("wb") as file:
             async with aclosing(read_frames(admin, "/backup/data/file", body)) as frames:
