@@ -32,6 +32,7 @@ from tests.support.http import open_api
 from tests.support.released import released_program
 from tests.support.server import changed
 from tests.support.waiting import TIMEOUT_S
+from wukong.backup.data_copy import CopyStart
 from wukong.backup.framing import BackupStart, decode_pairs
 from wukong.cli.common.api_clients import FailoverClient
 from wukong.cli.common.backup_session import release
@@ -274,6 +275,15 @@ async def test_an_interrupted_response_is_continued(nodes: Nodes) -> None:
     await copy_data(node, peer)
     assert "interrupted after" in peer.log_tail()
     assert largest(node.data_dir / "store", "*.sst").stat().st_size > 65_536
+
+
+async def test_a_peer_tells_nginx_not_to_buffer_its_frames(nodes: Nodes) -> None:
+    peer = await nodes.start()
+    async with FailoverClient([peer.http_url], "") as admin:
+        start = await admin.ask(CopyStart, "POST", "/backup/data/begin", body={})
+        for path, body in (("/backup/data/file", {"name": "store/CURRENT"}), ("/backup/rows", {"slot": 0})):
+            async with admin.open("POST", path, body={"id": start.backup.id, **body}) as answer:
+                assert (answer.status, answer.headers.get("X-Accel-Buffering")) == (200, "no")
 
 
 async def test_a_killed_copy_never_starts_and_a_second_run_deletes_its_remains(nodes: Nodes) -> None:

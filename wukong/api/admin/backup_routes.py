@@ -110,7 +110,8 @@ class BackupRoutes:
 
 async def stream_frames(request: web.Request, frames: AsyncGenerator[bytes]) -> web.StreamResponse:
     """Send frames as a streaming response. A client that misses END_FRAME requests the rest again."""
-    response = web.StreamResponse(headers={"Content-Type": FRAMES_CONTENT_TYPE})
+    # nginx would store up to 1 GiB on its disk. While a slow client reads that, the backup would expire as idle.
+    response = web.StreamResponse(headers={"Content-Type": FRAMES_CONTENT_TYPE, "X-Accel-Buffering": "no"})
     await response.prepare(request)
     try:
         async with aclosing(frames):
