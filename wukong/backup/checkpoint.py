@@ -13,7 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Final, NamedTuple, TypeVar
 
-from wukong.backup.framing import END_FRAME, content_bytes, encode_pairs
+import msgspec
+
+from wukong.backup.framing import END_FRAME, Pair, content_bytes
 from wukong.limits import MIB
 from wukong.node.disk_monitor import DiskMonitor
 from wukong.store.rocks import REPAIR_ADVICE, RocksStore
@@ -57,15 +59,19 @@ class Checkpoint:
             raise OSError("the checkpoint was deleted")
         return await asyncio.wrap_future(self._thread.submit(work))
 
-    async def read_rows(self, prefixes: Sequence[bytes], start: bytes, frame_bytes: int) -> AsyncGenerator[bytes]:
+    async def read_rows(
+        self, prefixes: Sequence[bytes], start: bytes, frame_bytes: int, expected: Sequence[Pair]
+    ) -> AsyncGenerator[bytes]:
         """Yield the frames of a slot's rows from a key on. prefixes: of this slot and the following ones.
 
+        expected: rows that the checkpoint must have.
         Raises OSError if the child fails, or if a later call or `close` ends it."""
         pipe = self._pipe if start == self._next_start else None
         self._next_start = None
         if pipe is None:
             pipe = await self._start_child(frame_bytes)
-            pipe.writer.write(encode_pairs(zip(prefixes, [start, *prefixes[1:]], strict=True)))
+            slots = list(zip(prefixes, [start, *prefixes[1:]], strict=True))
+            pipe.writer.write(msgspec.msgpack.encode((slots, expected)))
             pipe.writer.write_eof()
         try:
             while (head := await pipe.reader.readexactly(len(END_FRAME))) != END_FRAME:

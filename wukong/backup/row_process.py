@@ -1,7 +1,8 @@
 """The child process that turns the rows of a checkpoint into frames, so that the node only has to pass them on.
 
 A thread wouldn't do, because RocksDB's cursors hold the GIL, even while they wait for the disk. The node sends the
-prefix and first key of each slot to read. The process answers with each slot's frames and END_FRAME, and exits.
+prefix and first key of each slot to read, and some rows that the checkpoint must have. The process answers with each
+slot's frames and END_FRAME, and exits.
 """
 
 import gc
@@ -11,7 +12,9 @@ import sys
 from contextlib import suppress
 from typing import Final
 
-from wukong.backup.framing import END_FRAME, decode_pairs, encode_rows, frame_of
+import msgspec
+
+from wukong.backup.framing import END_FRAME, Pair, encode_rows, frame_of
 from wukong.errors import DataError
 from wukong.limits import MIB
 from wukong.store.overlay import prefix_end
@@ -24,10 +27,13 @@ _OPEN_FILES_COUNT: Final = 32
 
 
 def _send_rows(node: socket.socket, checkpoint: str, frame_bytes: int) -> None:
-    slots = decode_pairs(node.makefile("rb").read())
+    slots, expected = msgspec.msgpack.decode(node.makefile("rb").read(), type=tuple[list[Pair], list[Pair]])
     store = RocksStore(
         checkpoint, links_path=checkpoint, block_cache_bytes=_CACHE_BYTES, open_files_limit=_OPEN_FILES_COUNT
     )
+    # A damaged MANIFEST can hide the newest tables without an error.
+    if any(store.get(key) != value for key, value in expected):
+        sys.exit("a checkpoint lacks the newest rows of the database, whose MANIFEST may be damaged")
     for prefix, start in slots:
         for data in encode_rows(store.read_once(start, prefix_end(prefix)), len(prefix), frame_bytes):
             node.sendall(frame_of(data))

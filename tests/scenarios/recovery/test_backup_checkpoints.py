@@ -121,3 +121,19 @@ async def test_a_purge_waits_for_the_checkpoint_which_ends_with_the_backup(tmp_p
             await purge
         assert checkpoints(server) == server.workers(ROW_PROCESS) == []
         assert find_in_files(server.data_dir, [WORD]) == set()
+
+
+async def test_a_damaged_list_of_files_hides_no_rows_from_a_backup(tmp_path: Path) -> None:
+    # With a worker, the node keeps appending to one MANIFEST, which it never reads again.
+    server, backups = make_server(tmp_path, workers=1), tmp_path / "backups"
+    with started(server):
+        await fill(server, 2)
+        (manifest,) = server.data_dir.glob("store/MANIFEST-*")
+        record_start = manifest.stat().st_size
+        await wukong("backup", backups, "--api", server.http_url)
+        with manifest.open("r+b") as file:
+            # RocksDB takes a record whose length exceeds the file for the end of the file.
+            file.seek(record_start + 5)
+            file.write(b"\x08")
+        await wukong("backup", backups, "--api", server.http_url)
+    await wukong("restore", backups, "--data-dir", tmp_path / "restored")
