@@ -184,7 +184,7 @@ def test_a_recovery_beside_the_live_site_only_reads_the_repository_and_starts_no
         NGINX_SITE: f"ssl_certificate /etc/tls/site.pem;\nssl_certificate {from_certbot};\ndeny all;\n",
         OVERRIDE: "[Service]\n#Environment=WK_MODE=x\n",
     }
-    recovery.save_settings({**files, OVERRIDE.replace("override", "secret"): None})
+    recovery.save_settings({**files, "etc/systemd/system/wukong-backup.service.d/secret.conf": None})
     before = read_tree(recovery.repository)
     unconfirmed = site.wukong(*recovery.arguments())
     recovery.check_failure(unconfirmed, "The newest entry", "Settings: saved", "backups stay in", "Confirm with")
@@ -329,6 +329,8 @@ def test_after_each_failure_a_second_run_recovers_the_site_and_its_backups_resum
         wait_until(has_child_ended, "the end of the child process")
     assert (root / DATA / "store").exists() and not (root / UNIT).exists()
     aside.replace(photo)
+    # A server that is started by mistake refuses the directory, but leaves its lock.
+    (root / DATA / "lock").touch()
 
     succeed(recovery.restore())
     assert all(read_tree(root / "backups")[each] == backups[each] for each in copies)
@@ -375,6 +377,8 @@ def test_it_leaves_each_unusual_case_to_the_written_procedure(recovery: Recovery
     recovery.check_refusal("the saved override")
     recovery.save_settings({OVERRIDE: "[Service]\nEnvironmentFile=-/etc/wukong/server.env\n"})
     recovery.check_refusal("may set WK_ variables")
+    recovery.save_settings({OVERRIDE: None})
+    recovery.check_refusal("the job could not read")
     site.shell.paste("restic tag --tag wukong --add wukong-diverged")
     recovery.check_refusal("have diverged")
     # Only the tags show that the newest snapshot is of a server that has started empty.

@@ -25,7 +25,7 @@ from wukong.cli.setup.child import Child
 from wukong.cli.setup.plan import USER, Plan, find_user
 from wukong.cli.setup.restore_data import DataRestore, write_settings
 from wukong.cli.setup.restore_fetch import Found, fetch_backups, find_newest
-from wukong.cli.setup.restore_refusals import check_machine, check_overrides, check_single_server
+from wukong.cli.setup.restore_refusals import check_machine, check_overrides, check_single_server, check_unsaved_files
 from wukong.cli.setup.template import render
 from wukong.config import Config, load_config
 from wukong.errors import ConfigError
@@ -64,6 +64,7 @@ def restore_site(
     found = child.run(partial(find_newest, job_settings, base.locate(backups)), Found)
     system_files = {name: content for name, content in found.settings.items() if _SYSTEM_FILE.fullmatch(name)}
     check_overrides(system_files, "the saved")
+    check_unsaved_files(found.settings)
     name, content = _choose_config(child, found, given_config)
     config, config_file = _load(name, content), services.HOME / name
     check_single_server(config)

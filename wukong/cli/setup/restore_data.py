@@ -25,15 +25,15 @@ from wukong.cli.backup.shared import ProgressLine, name_files
 from wukong.cli.common.output import os_errors_at, warn, with_details
 from wukong.cli.setup.child import report_progress
 from wukong.cli.setup.plan import Plan
-from wukong.cli.setup.restore_refusals import Refusal
+from wukong.cli.setup.restore_refusals import WRITTEN_PROCEDURE, Refusal
 from wukong.cli.setup.services import HOME
 from wukong.config import Config
 from wukong.errors import DataError
 from wukong.files.store import OWNER_NAME
 from wukong.store import datadir
 
-_UNFINISHED_NAMES: Final = {"store", "wal", "node.tmp"}
-"""What a killed restore leaves in the data directory."""
+_UNFINISHED_NAMES: Final = {"store", "wal", "node.tmp", "lock"}
+"""What a killed restore leaves in the data directory, and a server that has then refused to start."""
 
 
 class _Attempt(msgspec.Struct):
@@ -141,7 +141,11 @@ class DataRestore:
         if len(Lineage(self._backups).current_histories()) > 1:
             raise Refusal(f"{self._backups} contains two installations, or backups that have diverged")
         on_progress = ProgressLine("checking the backups", report_progress)
-        lineage, point = choose_point(self._backups, None, partial(on_progress, 0))
+        try:
+            lineage, point = choose_point(self._backups, None, partial(on_progress, 0))
+        except DataError as error:
+            error.add_note(f"  This command only restores the newest backup. For another, see {WRITTEN_PROCEDURE}")
+            raise
         # The configuration doesn't list the nodes that have joined through cluster.seed.
         if (node_count := len(find_rows(*point.sources[0].rows, [row_keys.NODE]))) > 1:
             raise Refusal(f"the backups are those of a cluster of {node_count} nodes")

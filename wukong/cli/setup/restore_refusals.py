@@ -1,11 +1,12 @@
 """The cases that `wukong setup --restore` leaves to the written procedure."""
 
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from wukong.cli.backup.saved_settings import NGINX_FILES, OVERRIDE_FOLDERS, read_system_files
+from wukong.cli.backup.saved_settings import NGINX_FILES, NOT_SAVED, OVERRIDE_FOLDERS, read_system_files
 from wukong.cli.setup.nginx import DIRECTORY
 from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.services import BACKUP_TIMER, SERVER_UNIT
@@ -45,6 +46,13 @@ def check_overrides(files: Mapping[str, bytes], whose: str) -> None:
         is_for_server = Path(name).parent.name == f"{SERVER_UNIT.name}.d"
         if is_for_server and re.search(rb"^[ \t]*EnvironmentFile[ \t]*=[ \t]*\S", content, re.MULTILINE):
             raise Refusal(f"{whose} override /{name} may set WK_ variables through EnvironmentFile")
+
+
+def check_unsaved_files(settings: Mapping[str, bytes]) -> None:
+    """Refuse a site whose server had an override that the job could not save, because it may have set variables."""
+    for path in os.fsdecode(settings.get(NOT_SAVED, b"")).splitlines():
+        if f"{SERVER_UNIT.name}.d" in Path(path).parts:
+            raise Refusal(f"the job could not read {path}, which may set WK_ variables")
 
 
 def check_single_server(config: Config) -> None:
