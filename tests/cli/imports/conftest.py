@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+import sqlite3
 from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -38,6 +40,12 @@ def doubts_of(report: Any) -> dict[str, dict[str, int]]:
         each["cause"]: {chat["channel_id"]: chat["count"] for chat in each["chats"]} or {"": each["count"]}
         for each in report["doubts"]
     }
+
+
+def make_state_of_0_15(directory: Path) -> None:
+    """Delete from an import's saved progress what version 0.15 did not write."""
+    with closing(sqlite3.connect(directory / "import.db", isolation_level=None)) as db:
+        db.execute("DELETE FROM facts WHERE name NOT IN ('source', 'pass', 'ended')")
 
 
 class Target:

@@ -10,6 +10,7 @@ import pytest
 from aiohttp import web
 
 from tests.cli.conftest import RunWukong
+from tests.cli.imports.conftest import make_state_of_0_15
 from tests.compat.old_server import OldData, OldServer, Talk
 from tests.support.fake_server import in_thread
 from tests.support.server import ServerProcess
@@ -57,6 +58,18 @@ def test_report_compares_both_servers(on_node: RunWukong, node: ServerProcess, u
     row = next(line for line in result.stdout.splitlines() if group in line)
     assert row.count("3") >= 2 and "equal" in row
     assert "Warning: send_ban is not copied" in result.stdout
+
+
+def test_every_run_that_continues_an_import_of_0_15_warns_of_its_public_lanes(
+    on_node: RunWukong, users: Path, tmp_path: Path
+) -> None:
+    def has_warning() -> bool:
+        return "private lanes" in on_node("import", "--from", url, "--users", users, "--resume", tmp_path).stdout
+
+    with serving(a_group()[0]) as url:
+        assert [has_warning(), has_warning()] == [False, False]
+        make_state_of_0_15(tmp_path)
+        assert [has_warning(), has_warning()] == [True, True]
 
 
 def test_report_as_json(on_node: RunWukong, users: Path) -> None:

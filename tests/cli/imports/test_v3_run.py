@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl
 import pytest
 
 from tests.cli.conftest import RunWukong
-from tests.cli.imports.conftest import Target, doubts_of
+from tests.cli.imports.conftest import Target, doubts_of, make_state_of_0_15
 from tests.compat.v3_export import (
     LUNCH,
     MEMBERSHIPS,
@@ -337,3 +337,11 @@ async def test_the_export_of_only_one_node_of_a_cluster_gets_a_warning(
     rows["floors"] = [floor | {"replicas": replicas} for floor in rows["floors"]]
     option, path, *floors = write_export(tmp_path / "export", rows)
     assert len((await empty.report(option, prefix + path, *floors, "--dry-run"))["warnings"]) == warning_count
+
+
+async def test_a_run_that_continues_an_import_of_0_15_warns_of_its_public_lanes(target: Target, tmp_path: Path) -> None:
+    options = write_export(tmp_path / "export", sample_rows())
+    assert (await target.report(*options))["warnings"] == []
+    make_state_of_0_15(target.state)
+    (warning,) = (await target.report(*options))["warnings"]
+    assert "private lanes" in warning

@@ -224,7 +224,7 @@ def import_data(
             elif isinstance(end, KeyboardInterrupt):
                 warn("the data copied so far is kept; pass --resume DIR to make an import resumable")
             raise
-    return with_warnings(to_result(comparison), [SEND_BAN_WARNING])
+    return with_warnings(to_result(comparison), [*comparison.warnings, SEND_BAN_WARNING])
 
 
 def _parse_exports(values: list[str]) -> dict[int, Path]:

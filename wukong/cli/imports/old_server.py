@@ -240,10 +240,12 @@ class OldServer:
         Recipients without a read position on the old server get this one.
         """
         rows = await self._command_log(log, limit=SETTLING_MESSAGES)
-        unsettled = [row.message_seq for row in rows if row.timestamp > time.time() - BACKLOG_S]
-        if len(unsettled) >= SETTLING_MESSAGES:
-            return 0  # earlier commands may be recent too
-        return min(unsettled) - 1 if unsettled else max((row.message_seq for row in rows), default=0)
+        seq, since_s = max((row.message_seq for row in rows), default=0), time.time() - BACKLOG_S
+        while unsettled := [row.message_seq for row in rows if row.message_seq <= seq and row.timestamp > since_s]:
+            seq = min(unsettled) - 1
+            if len(unsettled) >= SETTLING_MESSAGES:
+                rows = await self._command_log(log, limit=SETTLING_MESSAGES, offset_message_seq=seq + 1)
+        return seq
 
     async def has_recent_command(self, log: ChannelId) -> bool:
         """Whether a log has a command message whose recipients the old server may still have to store."""

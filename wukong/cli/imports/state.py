@@ -142,6 +142,9 @@ class ImportState:
         if (known_source := self._get_or_set("source", source)) != source:
             self._db.close()
             raise ValueError(f"{directory} belongs to an import from {known_source}; {advice}")
+        # A state that has progress but lacks this fact was begun before version 0.16.
+        has_progress = self.covers_other_channels(())
+        self.may_have_published_lanes = self._get_or_set("published_lanes", str(int(has_progress))) == "1"
         self.pass_number = int(self._get_or_set("pass", "0"))
         # What an interrupted pass has read from a running server may be outdated, and must not count as compared.
         if self._get_or_set("ended", "0") == str(self.pass_number) or not is_source_fixed:

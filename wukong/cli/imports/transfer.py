@@ -41,6 +41,11 @@ TOKENS_NOT_LISTED: Final = (
     "the old server does not list device tokens, but clients need one here: set new ones (/user/token)"
 )
 
+PUBLISHED_LANES: Final = (
+    "an earlier version began this import, and made any private lanes of streamed messages public. Another run cannot "
+    "hide them. If you use private lanes, import into an empty server with a new --resume directory."
+)
+
 # Their members follow from the channel id.
 WITHOUT_MEMBERS: Final = (PERSON, AGENT)
 
@@ -119,6 +124,7 @@ class Report(NamedTuple):
     skipped: Mapping[str, int] = {}
     """The number of items that the old server does not return, by their description."""
     doubts: Sequence[Doubt] = ()
+    warnings: Sequence[str] = ()
 
     @property
     def has_differences(self) -> bool:
@@ -391,7 +397,8 @@ class Transfer(ABC):
         reports.sort(key=lambda report: report.channel)
         differences.sort(key=lambda difference: (difference.uid, difference.what))
         self.state.finish_pass()
-        return Report(reports, len(users), compared, tokens, differences)
+        warnings = [PUBLISHED_LANES] if self.state.may_have_published_lanes else []
+        return Report(reports, len(users), compared, tokens, differences, warnings=warnings)
 
 
 async def fetch_summary(server: RetryingClient, channel: ChannelId, *, limit: int, members: bool = False) -> LogSummary:

@@ -61,13 +61,16 @@ class ExportRun:
                 raise ValueError(
                     f"cannot index the export: {error}. Set TMPDIR to a directory with free space"
                 ) from None
+            warnings = [] if index.has_all_nodes else [_NOT_ALL_NODES]
             if self.dry_run:
                 result = _describe(index, forecast)
             else:
-                result = to_result(await self._copy(index, forecast, old, new, progress), _ADVICE)
+                report = await self._copy(index, forecast, old, new, progress)
+                result = to_result(report, _ADVICE)
+                warnings += report.warnings
             result = with_counts(result, "skipped", "Left out:", index.skipped)
             result = with_counts(result, "changes", "Different from v3:", forecast.changes)
-            result = with_warnings(result, [] if index.has_all_nodes else [_NOT_ALL_NODES])
+            result = with_warnings(result, warnings)
             lacking_count = sum(each.item_count for each in forecast.stream_doubts)
             has_lists = bool(old and old.has_lists)
             lines = [_WITHOUT_LISTS] if old and not has_lists else []
