@@ -66,7 +66,7 @@ async def test_the_steps_repair_the_losses_and_bring_back_no_token_or_member(tmp
                 stdout=asyncio.subprocess.PIPE,
             )
             findings, _ = await shell.communicate()
-            assert shell.returncode == 0 and not list(tmp_path.glob("scratch*"))
+            assert shell.returncode == 0
             assert sorted(findings.decode().splitlines()) == [
                 'ban {"channel_id": "bob@alice", "channel_type": 1}',
                 'ban {"channel_id": "troll", "channel_type": 1}',
@@ -81,3 +81,4 @@ async def test_the_steps_repair_the_losses_and_bring_back_no_token_or_member(tmp
             assert (await api.get("/cluster/devices"))["data"] == []
     finally:
         assert await asyncio.to_thread(live.stop) == 0
+    assert await asyncio.to_thread(lambda: list(tmp_path.glob("scratch*"))) == []
