@@ -29,8 +29,7 @@ _FIRST_SEND_NUMBER: Final = 1 << 32
 _PATH_LIMIT_BYTES: Final = 107 if sys.platform == "linux" else 103
 _SOL_LOCAL: Final = 0  # <sys/un.h> of macOS
 _LOCAL_PEERPID: Final = 2
-_MESSAGE_TYPES: Final = {schema.PERSIST_AFTER: 2, schema.RECEIVE: 3}
-"""The calls that can be sent as a message, which has no response."""
+_RECEIVE_TYPE: Final = 3
 
 
 class ConnectionHandler(Protocol):
@@ -147,11 +146,11 @@ class PluginConnection(asyncio.Protocol):
             raise PluginCallFailed(frame.body.decode(errors="replace") or f"status {frame.status}")
         return frame.body
 
-    def notify(self, path: str, body: bytes) -> None:
-        """Send the plugin a one-way call, such as a message for a bot that it answers for; there is no response."""
+    def call_receive(self, body: bytes) -> None:
+        """Send the plugin a message for a bot that it answers for. This call has no response."""
         # After an empty frame, a plugin does not read further frames until more data comes.
         if body:
-            self._write(Frame(framing.MESSAGE, type=_MESSAGE_TYPES[path], body=body))
+            self._write(Frame(framing.MESSAGE, type=_RECEIVE_TYPE, body=body))
 
     def respond(self, number: int, status: int, body: bytes) -> None:
         """Send the response to a plugin's request, which `number` identifies."""

@@ -168,10 +168,10 @@ class PluginHost:
         except ValueError as error:
             raise PluginCallFailed(str(error)) from None
 
-    def notify(self, plugin: str, path: str, message: ProtobufMessage) -> None:
-        """Send a plugin a one-way call, such as a message for a bot; does nothing if the plugin is not connected."""
+    def call_receive(self, plugin: str, packet: schema.RecvPacket) -> None:
+        """Send a plugin a message for a bot; does nothing if the plugin is not connected."""
         if (connection := self._plugins.get(plugin)) is not None:
-            connection.notify(path, protobuf.encode(message))
+            connection.call_receive(protobuf.encode(packet))
 
     async def remove(self, plugin: str) -> None:
         """Delete a plugin's program file and stop it, when an operator uninstalls it. Raises PluginCallFailed."""

@@ -9,7 +9,6 @@ from wukong.util.protobuf import ProtobufMessage
 
 SEND: Final = "/plugin/send"
 PERSIST_AFTER: Final = "/plugin/persist_after"
-RECEIVE: Final = "/plugin/receive"
 ROUTE: Final = "/plugin/route"
 CONFIG_UPDATE: Final = "/plugin/config_update"
 STOP: Final = "/stop"

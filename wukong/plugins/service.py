@@ -136,7 +136,7 @@ class Plugins:
         if plugin is None or not plugin.is_ready.is_set():
             return False
         # Never as a request, even if the plugin asks for one: its library does not answer it.
-        self._host.notify(name, schema.RECEIVE, packet)
+        self._host.call_receive(name, packet)
         return True
 
     def known_plugins(self) -> dict[str, tuple[PluginInfo, PluginRow]]:
