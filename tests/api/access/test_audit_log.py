@@ -178,6 +178,15 @@ def test_changes_of_thousands_of_channels_do_not_displace_other_entries() -> Non
     assert (len(kept), kept[-1].who, kept[0].of) == (ENTRIES_LIMIT_COUNT, "boss", {"channel_id": f"g{number}"})
 
 
+@pytest.mark.slow
+def test_changes_of_a_backend_do_not_displace_those_of_an_operator_at_the_same_endpoint() -> None:
+    changes = AuditLog(NODE_ID, None, FakeClock())
+    changes.record("boss", "::1", "/user/send_ban", {"uid": "ann"}, "done")
+    for number in range(ENTRIES_LIMIT_COUNT):
+        changes.record("backendToken", "::1", "/user/send_ban", {"uid": f"u{number}"}, "done")
+    assert changes.newest(ENTRIES_LIMIT_COUNT)[-1].who == "boss"
+
+
 async def test_entries_survive_a_restart_are_merged_and_have_a_limit(tmp_path: Path) -> None:
     clock, path = FakeClock(), tmp_path / "changes.json"
     changes = AuditLog(NODE_ID, path, clock)

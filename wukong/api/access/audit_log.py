@@ -32,8 +32,8 @@ log = logging.getLogger(__name__)
 
 FILE_NAME: Final = "changes.json"
 ENTRIES_LIMIT_COUNT: Final = 1_000
-"""Entries that a node keeps. Beyond it, the oldest entry of the most frequent route is discarded, so that a script
-which changes thousands of channels does not displace all other entries."""
+"""Entries that a node keeps. Beyond it, the oldest entry of the most frequent pair of operator and route is discarded,
+so that a script or backend which makes thousands of changes does not displace all other entries."""
 DEFAULT_LIMIT: Final = 100
 SAVE_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 2.0
@@ -143,8 +143,8 @@ class AuditLog:
                 last.count, last.until_ms = last.count + 1, now
                 return
         if len(self._entries) >= ENTRIES_LIMIT_COUNT:
-            ((most_frequent, _),) = Counter(entry.what for entry in self._entries).most_common(1)
-            self._entries.remove(next(entry for entry in self._entries if entry.what == most_frequent))
+            ((most_frequent, _),) = Counter((entry.who, entry.what) for entry in self._entries).most_common(1)
+            self._entries.remove(next(entry for entry in self._entries if (entry.who, entry.what) == most_frequent))
         self._entries.append(AuditEntry(self._node_id, now, now, operator, address, route, fields, outcome))
         values = " ".join(f"{name}={printable(str(value))}" for name, value in fields.items())
         log.info("change by %s at %s: %s %s: %s", printable(operator), address, printable(route), values, outcome)
