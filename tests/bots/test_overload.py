@@ -184,3 +184,16 @@ def test_questions_on_which_a_program_hangs_do_not_slow_down_the_others() -> Non
     program = Hanging(answer_s=20)
     ask(program, 600, interval_s=1)
     assert max(program.waited_s.values()) < 1
+
+
+def test_a_slow_model_gets_all_concurrent_requests_again_after_each_time_that_it_has_hung() -> None:
+    class Stalling(Program):
+        async def work(self, number: int) -> None:
+            if 30 < now_s() % 400 < 90:
+                await asyncio.sleep(READ_TIMEOUT_S)
+                raise BadResponse("timed out")
+            await super().work(number)
+
+    program = Stalling(answer_s=20)
+    ask(program, 800, interval_s=1)
+    assert max(program.waited_s[number] for number in (*range(350, 400), *range(750, 800))) < 1

@@ -1,6 +1,7 @@
 """Adapts the number of concurrent requests to what a bot's program accepts (docs/design/webhooks.md, "Bots")."""
 
 import asyncio
+import math
 from collections.abc import Callable
 from typing import Final
 
@@ -16,6 +17,9 @@ class RequestLimit:
         # What the timer adds next.
         self._step_count = 0
         self._timer: asyncio.TimerHandle | None = None
+        self._timed_out_s = math.inf
+        # The timer has raised the limit after timeouts, and the program has yet to handle the highest limit.
+        self._has_tried_raising = False
 
     @property
     def count(self) -> int:
@@ -26,12 +30,18 @@ class RequestLimit:
         self._lower(min(self.count - 1, others_count), step_count=1)
 
     def record_timeout(self) -> None:
-        """Allow one request less. Only answers raise the limit again, because the next timeout takes long to show."""
+        """Allow one request less. The timer stops, because the next timeout takes long to show."""
         self._lower(self.count - 1, step_count=0)
+        self._timed_out_s = asyncio.get_running_loop().time()
 
-    def record_success(self) -> None:
-        """Allow one more request after each full round of answers."""
+    def record_success(self, started_s: float) -> None:
+        """Allow one more request after each full round of answers. started_s: of the request, by the loop's clock."""
         self._limit += 1 / self.count
+        if self._limit > self._max_count + 1:
+            self._timed_out_s, self._has_tried_raising = math.inf, False
+        elif started_s >= self._timed_out_s and not self._has_tried_raising:
+            # The program may only have hung for a while. If it has a queue instead, the timeouts return.
+            self._step_count, self._has_tried_raising = 1, True
 
     def raise_later(self, on_raised: Callable[[], None]) -> None:
         """Raise the limit unless a request fails soon, so that questions need not wait for the end of long answers."""
@@ -40,7 +50,7 @@ class RequestLimit:
 
     def _raise(self, on_raised: Callable[[], None]) -> None:
         self._timer = None
-        self._limit += self._step_count
+        self._limit = min(self._limit + self._step_count, self._max_count)
         self._step_count *= 2
         on_raised()
 

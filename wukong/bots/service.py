@@ -417,7 +417,7 @@ class Bots:
         if bot.retry_timer is not None:
             bot.retry_timer.cancel()
             bot.retry_timer = None
-        bot.limit.record_success()
+        bot.limit.record_success(queue.attempt_started_s)
         bot.poison.record_success(request)
         if queue.first.failures and not queue.index:
             bot.overloaded_until_s = asyncio.get_running_loop().time() + RETRY_LIMIT_S
