@@ -4,7 +4,7 @@ import asyncio
 import heapq
 import random
 from collections import Counter
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 
 import pytest
 from msgspec.structs import replace
@@ -270,3 +270,54 @@ def test_a_hook_with_a_rate_limit_catches_up_after_five_seconds_of_errors(seed: 
     backend.run(work)
     # Only status 429 proves that a message is not at fault.
     assert backend.outcomes[STORED] >= (200 if error is HookOverloaded else 197)
+
+
+class HangingHook(Plugin):
+    """Has no queue. It never answers the sender "mallory", nor the share `hanging` of the other messages."""
+
+    def __init__(self, hanging: float) -> None:
+        super().__init__(lambda: 1_000 if self.random.random() < hanging else 0.02, pool=UNLIMITED)
+        self.longest_delay_s = 0.0
+
+    async def call(self, request: HookRequest) -> HookResult:
+        if request.from_uid == "mallory":
+            await asyncio.sleep(1_000)
+        return await super().call(request)
+
+    def chat(self, timeout_s: int, per_second: int, mallory_at: Sequence[float] = ()) -> None:
+        """Send others' messages for a minute, with `onFailure: store`, and Mallory's at the given times."""
+        hook = self.add_node(timeout_s)
+        hook.refuses_on_failure = False
+
+        async def send_at(at: float, uid: str) -> None:
+            await asyncio.sleep(at)
+            result = await hook.call(replace(make_request(), from_uid=uid))
+            if uid != "mallory":
+                self.outcomes[result.outcome] += 1
+                if not result.is_failure:
+                    self.longest_delay_s = max(self.longest_delay_s, self.loop.time() - at)
+
+        sends = [(number / per_second, f"user {number}") for number in range(60 * per_second)]
+        sends += [(at, "mallory") for at in mallory_at]
+        self.run(lambda: asyncio.gather(*(send_at(*each) for each in sends)))
+
+
+@pytest.mark.parametrize(("hanging", "timeout_s", "per_second"), [(0.05, 1, 100), (0.1, 5, 20)])
+def test_a_hook_that_hangs_on_some_messages_causes_no_backlog(hanging: float, timeout_s: int, per_second: int) -> None:
+    backend = HangingHook(hanging)
+    backend.chat(timeout_s, per_second)
+    assert backend.longest_delay_s < timeout_s
+
+
+def test_a_sender_on_whose_messages_the_hook_hangs_does_not_delay_the_others() -> None:
+    backend = HangingHook(0)
+    backend.chat(5, 20, mallory_at=range(10, 50))
+    assert backend.longest_delay_s < 1
+
+
+@pytest.mark.parametrize("count", [8, 100])
+def test_a_batch_on_which_the_hook_hangs_lets_no_message_of_other_senders_pass_unchecked(count: int) -> None:
+    backend = HangingHook(0)
+    backend.chat(1, 20, mallory_at=[10.03] * count)
+    assert backend.outcomes == {STORED: 1_200}
+    assert backend.longest_delay_s < 3

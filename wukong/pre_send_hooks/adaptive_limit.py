@@ -38,6 +38,8 @@ class AdaptiveLimit:
         self._waiting: deque[asyncio.Future[int]] = deque()
         self._used_at = -math.inf
         self._baseline = Baseline()
+        # Timeouts that will not lower the limit. Each prompt response earns one.
+        self._tolerated_timeouts = 0.0
 
     async def acquire(self) -> int:
         """Wait until one more request may start. Call `release` when it has ended.
@@ -78,7 +80,9 @@ class AdaptiveLimit:
         lateness = took_s / self._baseline.prompt_limit_s(timeout_s)
         if lateness > 1:
             self._shrink(load, lateness)
-        elif self._waiting and took_s:
+            return
+        self._tolerated_timeouts = min(self.current_limit, self._tolerated_timeouts + 1)
+        if self._waiting and took_s:
             # Less growth near the end of the prompt range, because its effect shows only in the next round.
             growth = min(_MAX_GROWTH, max(_MIN_GROWTH, 2 * (1 / lateness - 1)))
             ceiling = min(self._max_limit, load + max(1, growth * load))
@@ -86,10 +90,16 @@ class AdaptiveLimit:
             self.current_limit = max(self.current_limit, raised)
 
     def record_timeout(self, load: int, timeout_s: float) -> None:
-        """Lower the limit as for a late response."""
-        self._shrink(load, timeout_s / self._baseline.prompt_limit_s(timeout_s))
+        """Lower the limit as for a late response, unless the hook answers most requests promptly.
+
+        Requests that hang would otherwise fill the lowered limit, and all other messages would wait for them."""
+        if self._tolerated_timeouts >= 1:
+            self._tolerated_timeouts -= 1
+        else:
+            self._shrink(load, timeout_s / self._baseline.prompt_limit_s(timeout_s))
 
     def _shrink(self, load: int, lateness: float) -> None:
+        self._tolerated_timeouts = 0.0
         # In steps, so that a single slow request among many changes little.
         lowered = max(_MIN_LIMIT_COUNT, self.current_limit - lateness, _BACKOFF * load / lateness)
         self.current_limit = min(self.current_limit, lowered)

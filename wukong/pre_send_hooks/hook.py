@@ -164,7 +164,7 @@ class PreSendHook:
         self._limits: dict[tuple[bool, bool], AdaptiveLimit] = defaultdict(
             lambda: AdaptiveLimit(self.requests_limit, self.clock)
         )
-        self._succeeded_at = -math.inf
+        self._succeeded_at = self._failed_at = -math.inf
         self._log_throttle = LogThrottle(self.clock, _LOG_INTERVAL_S)
         self._failures = 0  # in a row
         self._outage_failures = 0  # those of them that indicate an outage
@@ -321,7 +321,9 @@ class PreSendHook:
             return _outcome_of(request, result)
         if is_isolated:
             limit.halve()
-        return self._record_failure(request, error, was_sent=was_sent, can_blame=can_blame, is_overload=is_overload)
+        return self._record_failure(
+            request, error, started_at, was_sent=was_sent, can_blame=can_blame, is_overload=is_overload
+        )
 
     def _record_success(self, request: HookRequest, number: int, started_at: float) -> None:
         if self.is_failing:
@@ -347,7 +349,7 @@ class PreSendHook:
         return result
 
     def _record_failure(
-        self, request: HookRequest, error: str, *, was_sent: bool, can_blame: bool, is_overload: bool
+        self, request: HookRequest, error: str, started_at: float, *, was_sent: bool, can_blame: bool, is_overload: bool
     ) -> HookOutcome:
         self.last_error = error
         self._failures += 1
@@ -355,7 +357,7 @@ class PreSendHook:
             consequence = "disconnecting the senders" if self.refuses_on_failure else "storing messages unchecked"
             log.warning("the pre-send hook %s failed (%s); %s", self.name, error, consequence)
         if self._find_suspect(request) is None:
-            self._count_toward_pause(request.from_uid, was_sent=was_sent)
+            self._count_toward_pause(request.from_uid, started_at, was_sent=was_sent)
         elif not was_sent:
             # The breaker doesn't slow down the resends of a suspect, but the delay of this outcome does.
             return HookOutcome(SKIPPED)
@@ -368,10 +370,14 @@ class PreSendHook:
             return HookOutcome(REFUSED, HookResult(reason=SYSTEM_ERROR))
         return HookOutcome(FAILED)
 
-    def _count_toward_pause(self, uid: str, *, was_sent: bool) -> None:
-        """Count a new message's failure for the circuit breaker. A sender's batch of poison messages counts once."""
-        if not (self.refuses_on_failure and was_sent and uid in self._failed_senders):
+    def _count_toward_pause(self, uid: str, started_at: float, *, was_sent: bool) -> None:
+        """Count a new message's failure for the circuit breaker. A sender's batch of poison messages counts once.
+
+        Such a batch can fill the concurrency limit, so that no other message succeeds between its failures."""
+        is_batch = self.refuses_on_failure or started_at < self._failed_at
+        if not (is_batch and was_sent and uid in self._failed_senders):
             self._outage_failures += 1
+        self._failed_at = self.clock.monotonic()
         if was_sent and len(self._failed_senders) < FAILURES_LIMIT_COUNT:
             self._failed_senders.add(uid)
         if self._is_down:
