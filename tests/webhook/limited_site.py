@@ -34,10 +34,11 @@ class LimitedBackend:
     retry_after_s: float = 0.0
     answer_s: float = 0.02
     odd_status: int = 429
+    limit_status: int = 429
     outage_status: int = 0
     """The answer to all requests; 0 while there is no outage."""
     is_unlucky: Callable[[], bool] = lambda: False
-    """Whether to answer 429 to the next request, whatever its content and the rate are."""
+    """Whether to answer `limit_status` to the next request, whatever its content and the rate are."""
     requests: list[Request] = field(default_factory=list)
     accepted_at: dict[tuple[str, int], float] = field(default_factory=dict)
     name = "backend"
@@ -61,6 +62,7 @@ class LimitedBackend:
                 f"HTTP {status}",
                 Outcome.REFUSED,
                 is_overload=status == 429,
+                is_unavailable=status == 503,
                 retry_after_s=self.retry_after_s if status == 429 else 0,
             )
         self._running += 1
@@ -74,7 +76,7 @@ class LimitedBackend:
             self._tokens = min(self.burst, self._tokens + self.per_second * (now - self._filled_at))
             self._filled_at = now
         if self._tokens < 1 or self._running >= self.pool or self.is_unlucky():
-            return 429
+            return self.limit_status
         self._tokens -= 1
         return 200
 

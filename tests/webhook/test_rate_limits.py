@@ -216,3 +216,32 @@ def test_a_refused_event_becomes_a_dead_letter_although_the_backend_has_a_rate_l
     site.run(work)
     assert max(site.delays_s()) < 30
     assert site.nodes[0].sender.totals.refused == {NOTIFY: 1}
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_a_rate_limiter_that_answers_503_gets_full_requests_and_causes_no_dead_letters(nodes: int) -> None:
+    site = LimitedSite(LimitedBackend(per_second=5, burst=5, limit_status=503), nodes=nodes)
+    ended_at = run_with_outage(site, 502, 5)
+    assert max(site.delays_s(since=ended_at + 60)) < 5
+
+
+def test_an_event_that_always_gets_503_becomes_a_dead_letter_also_after_an_outage_with_that_status() -> None:
+    site = LimitedSite(LimitedBackend(odd_status=503, outage_status=503))
+
+    async def work() -> None:
+        await site.talk(5, per_second=5)
+        site.backend.outage_status = 0
+        await site.talk(20, per_second=5)
+        await site.send("odd")
+        await site.talk(220, per_second=5)
+
+    site.run(work)
+    assert max(site.delays_s()) < 60
+    assert site.nodes[0].sender.totals.refused == {NOTIFY: 1}
+
+
+def test_occasional_503s_do_not_slow_down_events_that_share_no_requests() -> None:
+    site = LimitedSite(LimitedBackend(limit_status=503), event=OFFLINE_EVENT)
+    site.backend.is_unlucky = lambda: site.random.random() < 0.05
+    site.run(lambda: site.talk(40, per_second=40))
+    assert max(site.delays_s()) < 10

@@ -135,6 +135,7 @@ async def test_only_status_429_reports_an_overload(
     with pytest.raises(DeliveryFailed) as failure:
         await client.post("msg.notify", b"[]", {})
     assert failure.value.is_overload == (status == 429)
+    assert failure.value.is_unavailable == (status == 503)
 
 
 async def test_an_overload_tells_how_long_the_back_end_asks_to_wait() -> None:
