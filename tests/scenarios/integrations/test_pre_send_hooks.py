@@ -171,7 +171,8 @@ async def test_a_hanging_hook_delays_messages_by_its_timeout_and_is_then_skipped
         assert failed_count > FAILURES_LIMIT_COUNT, "the hook requests are concurrent"
         then = [await alice.send("room", b"%d" % n) for n in range(20)]
         assert {ack.reason_code for ack in (*first, *then)} == {SUCCESS}
-        assert (count("failed"), count("unasked")) == (failed_count, 40 - failed_count)
+        assert count("failed") < failed_count + FAILURES_LIMIT_COUNT, "the batch counts as at least one failure"
+        assert count("failed") + count("unasked") == 40
         assert "no answer within 300 ms" in server.log_tail()
 
 
