@@ -121,6 +121,14 @@ class Site:
                     )
         return output
 
+    def back_up_with_restic(self) -> str:
+        """Run the job with a new repository, and return the id of its snapshot."""
+        (self.folder / "restic").symlink_to(program("restic", "restic"))
+        self.variables = {"RESTIC_REPOSITORY": str(self.folder / "repository"), "RESTIC_PASSWORD": "secret"}
+        self.shell("restic init && wukong backup job /backups")
+        (snapshot,) = json.loads(self.shell("restic snapshots --json"))
+        return snapshot["id"]
+
     def stop_backend(self) -> None:
         """Give the server a webhook at which nothing listens, and make each start wait until it has noticed that."""
         (port,) = free_ports(1)
@@ -276,10 +284,7 @@ def test_a_remaining_disk_becomes_a_node_of_a_new_cluster(site: Site) -> None:
 
 
 def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_server(site: Site) -> None:
-    (site.folder / "restic").symlink_to(program("restic", "restic"))
-    site.variables = {"RESTIC_REPOSITORY": str(site.folder / "repository"), "RESTIC_PASSWORD": "secret"}
-    site.shell("restic init && wukong backup job /backups")
-    (snapshot,) = json.loads(site.shell("restic snapshots --json"))
+    snapshot = site.back_up_with_restic()
     site.node.kill()
     shutil.rmtree(site.node.data_dir)
     site.node.start()
@@ -287,7 +292,7 @@ def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_
     assert "If this server has lost its data" in errors
 
     site.follow("Recover by hand")
-    site.follow("Fetch the backups from restic", SNAPSHOT_ID=snapshot["id"])
+    site.follow("Fetch the backups from restic", SNAPSHOT_ID=snapshot)
     _, retire_empty = re.findall(
         "wukong backup retire .*", site.shell("wukong restore /backups --dry-run", succeeds=False)
     )
@@ -302,7 +307,14 @@ def test_a_lost_machine_returns_from_restic_although_the_job_has_saved_an_empty_
 def test_lost_files_return(site: Site) -> None:
     site.shell("wukong backup job /backups")
     site.shell('rm -r "$FILES"/* && wukong files adopt --force --yes')
-    site.follow("Repair lost files")
+    site.shell(blocks_of(SECTIONS["Repair lost files"])[0].text)
+    assert site.payloads() == site.before
+
+
+def test_lost_files_that_only_restic_has_return(site: Site) -> None:
+    snapshot = site.back_up_with_restic()
+    site.shell('find "$FILES" /backups -name "wkfile*" -delete')
+    site.follow("Repair lost files", first_block=1, SNAPSHOT_ID=snapshot)
     assert site.payloads() == site.before
 
 
