@@ -1,10 +1,12 @@
 import tarfile
 from pathlib import Path
 
+import psutil
 import pytest
 
 from tests.cli.conftest import RunWukong
 from tests.support.server import ServerProcess
+from wukong.cli.common import local_server
 from wukong.cli.doctor import checks
 from wukong.cli.doctor.check_result import CheckResult
 from wukong.cli.doctor.command import _lines_of
@@ -23,6 +25,16 @@ def test_configuration_of_the_queried_server_is_found(
     monkeypatch.setattr(checks, "find_config_file", {node.http_url: node.directory / "wk.yaml"}.get)
     result = wukong("doctor", "--api", node.http_url)
     assert (result.exit_code, "the server listens on all its ports" in result.stdout) == (0, True), result.stdout
+
+
+def test_configuration_of_the_server_in_the_default_directory_is_found(
+    node: ServerProcess, wukong: RunWukong, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With the default settings, the doctor would check other ports and another file store than the server's."""
+    command_line = ["wukong", "serve", "--config", str(node.directory / "wk.yaml")]
+    monkeypatch.setattr(psutil.Process, "cmdline", lambda self: command_line)
+    monkeypatch.setattr(local_server, "_default_data_dir", lambda: node.data_dir)
+    assert f"ok      api: {node.http_url} is healthy" in wukong("doctor").stdout
 
 
 def test_cluster_is_checked_from_another_machine(node: ServerProcess, wukong: RunWukong) -> None:

@@ -67,22 +67,35 @@ def find_config_file(url: str) -> Path | None:
     It is the --config of that `wukong serve` process; None if it is not found.
     Blocks for some milliseconds.
     """
+    for _, sockets in _local_sockets(url):
+        if path := _config_file_of(first_pid(sockets)):
+            return path
+    return None
+
+
+def find_default_config_file() -> Path | None:
+    """Like `find_config_file`, for the server that is running in the default data directory."""
+    # Other commands import this module on Windows too, which has no fcntl.
+    from wukong.store.datadir import running_server_pid
+
+    return _config_file_of(running_server_pid(_default_data_dir()))
+
+
+def _config_file_of(pid: int) -> Path | None:
     import psutil
 
-    for _, sockets in _local_sockets(url):
-        if not (pid := first_pid(sockets)):
-            continue
-        try:
-            if not root_directory(pid).samefile("/"):
-                continue  # in a container, which has other files at the same paths
-            process = psutil.Process(pid)
-            arguments, directory = [*process.cmdline(), ""], Path(process.cwd())
-        except (OSError, psutil.Error):
-            continue
-        for argument, following in pairwise(arguments[arguments.index("serve") :] if "serve" in arguments else ()):
-            name, _, value = argument.partition("=")
-            if name in ("--config", "-c"):
-                return directory / (value or following)
+    try:
+        # A container has other files at the same paths.
+        if pid <= 0 or not root_directory(pid).samefile("/"):
+            return None
+        process = psutil.Process(pid)
+        arguments, directory = [*process.cmdline(), ""], Path(process.cwd())
+    except (OSError, psutil.Error):
+        return None
+    for argument, following in pairwise(arguments[arguments.index("serve") :] if "serve" in arguments else ()):
+        name, _, value = argument.partition("=")
+        if name in ("--config", "-c"):
+            return directory / (value or following)
     return None
 
 

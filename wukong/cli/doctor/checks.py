@@ -8,7 +8,7 @@ from typing import NamedTuple
 from wukong import __version__
 from wukong.api.monitoring import backend_checks
 from wukong.api.monitoring.health_rules import VERSIONS, mixed_versions, unreachable_backends
-from wukong.cli.common.local_server import find_config_file
+from wukong.cli.common.local_server import find_config_file, find_default_config_file
 from wukong.cli.doctor import (
     cluster,
     datadir,
@@ -50,6 +50,8 @@ async def run_checks(
     """
     if config_path is None and len(urls) == 1:
         config_path = await asyncio.to_thread(find_config_file, urls[0])
+    elif config_path is None and not urls:
+        config_path = await asyncio.to_thread(find_default_config_file)
     config, results = settings.read_config(config_path, environ)
     if config is not None and config_path is not None:
         results += unit.check_units(config_path, config)
