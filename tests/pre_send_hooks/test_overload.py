@@ -321,3 +321,27 @@ def test_a_batch_on_which_the_hook_hangs_lets_no_message_of_other_senders_pass_u
     backend.chat(1, 20, mallory_at=[10.03] * count)
     assert backend.outcomes == {STORED: 1_200}
     assert backend.longest_delay_s < 3
+
+
+def test_a_hook_that_is_down_is_paused_although_only_one_sender_has_messages() -> None:
+    backend = HangingHook(1)
+    hook = backend.add_node(1)
+    hook.refuses_on_failure = False
+
+    async def measure_delay_s(at: float) -> float:
+        await asyncio.sleep(at)
+        await hook.call(make_request())
+        return backend.loop.time() - at
+
+    async def work() -> None:
+        delays_s = await asyncio.gather(*(measure_delay_s(number / 10) for number in range(600)))
+        assert sum(delays_s[100:]) < 10
+
+    backend.run(work)
+
+
+def test_cache_hits_do_not_hide_that_all_real_checks_time_out() -> None:
+    plugin: Plugin = Plugin(lambda: 0.01 if plugin.loop.time() < 5 else 0.3, pool=1, passed=0.6)
+    plugin.run(lambda: plugin.burst(plugin.add_node(1), 3_000))
+    assert plugin.outcomes[STORED] == 3_000
+    assert plugin.longest_wait_s < 10

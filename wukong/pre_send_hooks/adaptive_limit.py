@@ -38,7 +38,7 @@ class AdaptiveLimit:
         self._waiting: deque[asyncio.Future[int]] = deque()
         self._used_at = -math.inf
         self._baseline = Baseline()
-        # Timeouts that will not lower the limit. Each prompt response earns one.
+        # Timeouts that will not lower the limit. A prompt response earns up to one.
         self._tolerated_timeouts = 0.0
 
     async def acquire(self) -> int:
@@ -81,7 +81,9 @@ class AdaptiveLimit:
         if lateness > 1:
             self._shrink(load, lateness)
             return
-        self._tolerated_timeouts = min(self.current_limit, self._tolerated_timeouts + 1)
+        # Cache hits earn little, because they stay prompt while all real checks time out in the hook's queue.
+        earned = self._baseline.relative_time(took_s)
+        self._tolerated_timeouts = min(self.current_limit, self._tolerated_timeouts + earned)
         if self._waiting and took_s:
             # Less growth near the end of the prompt range, because its effect shows only in the next round.
             growth = min(_MAX_GROWTH, max(_MIN_GROWTH, 2 * (1 / lateness - 1)))

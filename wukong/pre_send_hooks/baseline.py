@@ -29,6 +29,10 @@ class Baseline:
         """How much a response says about the hook's capacity, from 0 to 1. A cache hit says almost nothing."""
         return min(1.0, took_s / max(self._baseline_s / 2, _SHORTEST_ROUND_S))
 
+    def relative_time(self, took_s: float) -> float:
+        """A response's time as a share of the baseline, at most 1."""
+        return took_s / self._baseline_s if took_s < self._baseline_s else 1.0
+
     def record(self, took_s: float, limit: float, *, is_unloaded: bool) -> None:
         """Learn from a response. `limit` is the current concurrency limit."""
         if is_unloaded and took_s > self._baseline_s:

@@ -164,10 +164,11 @@ class PreSendHook:
         self._limits: dict[tuple[bool, bool], AdaptiveLimit] = defaultdict(
             lambda: AdaptiveLimit(self.requests_limit, self.clock)
         )
-        self._succeeded_at = self._failed_at = -math.inf
+        self._succeeded_at = -math.inf
         self._log_throttle = LogThrottle(self.clock, _LOG_INTERVAL_S)
         self._failures = 0  # in a row
         self._outage_failures = 0  # those of them that indicate an outage
+        self._counted_at = -math.inf  # when the last of those ended
         # The first few senders whose new messages reached the hook and failed since its last success.
         self._failed_senders: set[str] = set()
         self._retry_at = 0.0
@@ -374,10 +375,10 @@ class PreSendHook:
         """Count a new message's failure for the circuit breaker. A sender's batch of poison messages counts once.
 
         Such a batch can fill the concurrency limit, so that no other message succeeds between its failures."""
-        is_batch = self.refuses_on_failure or started_at < self._failed_at
+        is_batch = self.refuses_on_failure or started_at < self._counted_at
         if not (is_batch and was_sent and uid in self._failed_senders):
             self._outage_failures += 1
-        self._failed_at = self.clock.monotonic()
+            self._counted_at = self.clock.monotonic()
         if was_sent and len(self._failed_senders) < FAILURES_LIMIT_COUNT:
             self._failed_senders.add(uid)
         if self._is_down:
