@@ -240,6 +240,20 @@ def test_an_event_that_always_gets_503_becomes_a_dead_letter_also_after_an_outag
     assert site.nodes[0].sender.totals.refused == {NOTIFY: 1}
 
 
+def test_a_series_of_events_that_always_get_503_does_not_pass_for_a_rate_limit() -> None:
+    site = LimitedSite(LimitedBackend(odd_status=503, outage_status=503))
+
+    async def work() -> None:
+        await site.talk(5, per_second=5)
+        site.backend.outage_status = 0
+        for number in range(15):
+            await site.talk(20, per_second=5)
+            await site.send(f"odd{number}")
+
+    site.run(work)
+    assert site.nodes[0].sender.totals.refused[NOTIFY] >= 10
+
+
 def test_occasional_503s_do_not_slow_down_events_that_share_no_requests() -> None:
     site = LimitedSite(LimitedBackend(limit_status=503), event=OFFLINE_EVENT)
     site.backend.is_unlucky = lambda: site.random.random() < 0.05
