@@ -408,3 +408,10 @@ def test_a_private_file_is_not_written_through_a_link_that_appears_while_setup_a
     (tmp_path / "backup.env").symlink_to(tmp_path / "profile")
     plan.apply()
     assert not (tmp_path / "profile").exists()
+
+
+def test_a_loop_of_links_is_refused(machine: Machine) -> None:
+    machine.root.mkdir(exist_ok=True)
+    (machine.root / "backups").symlink_to("backups")
+    result = machine.run("--only", "backup", "--yes")
+    assert result.exit_code == 1 and "leads back to itself" in result.stderr

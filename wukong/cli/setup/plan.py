@@ -177,8 +177,10 @@ def _apply_reversibly(change: Change, undo: ExitStack) -> None:
     undo.callback(path.unlink if old is None else partial(_apply, change._replace(text=old), None))
 
 
-def _follow_own_links(path: Path) -> Path:
-    """Resolve a path, but refuse the links of other users, because the server's user must not choose what it gets."""
+def _follow_own_links(path: Path, links: tuple[Path, ...] = ()) -> Path:
+    """Resolve a path, but refuse the links of other users, because the server's user must not choose what it gets.
+
+    links: those that have led to this path."""
     real = Path("/")
     for name in path.absolute().parts:
         if not (real := Path(os.path.normpath(real / name))).is_symlink():
@@ -187,7 +189,9 @@ def _follow_own_links(path: Path) -> Path:
             raise WukongError(
                 f"{real} is a symbolic link that belongs to another user; remove it, or create it as root"
             )
-        real = _follow_own_links(real.parent / real.readlink())
+        if real in links:
+            raise WukongError(f"{real} is a symbolic link that leads back to itself; remove it")
+        real = _follow_own_links(real.parent / real.readlink(), (*links, real))
     return real
 
 
