@@ -23,9 +23,9 @@ LUNCH = {"channel_id": "lunch", "channel_type": 2}
 
 def old_data() -> OldData:
     data, chat = OldData(), (PERSON, joined("alice", "bob"))
-    for at, key in enumerate([(2, "lunch"), (2, "missed"), chat]):
+    for at, key in enumerate([(2, "lunch"), (2, "午餐"), chat]):
         data.append(key, "alice", b"hi", number="n", second=1_760_000_000, message_id=(1 << 50) + at)
-    data.members = {(2, "lunch"): ["alice", "bob"], (2, "missed"): ["alice"], chat: [], (PERSON, "troll"): []}
+    data.members = {(2, "lunch"): ["alice", "bob"], (2, "午餐"): ["alice"], chat: [], (PERSON, "troll"): []}
     data.talks = {"alice": {(2, "lunch"): Talk(0)}, "bob": {}, "troll": {}}
     data.banned, data.denied = {chat, (PERSON, "troll")}, {(2, "lunch"): ["troll"]}
     data.devices = {("alice", 0): ("current", 0), ("bob", 0): ("revoked", 0)}
@@ -67,16 +67,16 @@ async def test_the_steps_repair_the_losses_and_bring_back_no_token_or_member(tmp
             )
             findings, _ = await shell.communicate()
             assert shell.returncode == 0
-            assert sorted(findings.decode().splitlines()) == [
+            assert findings.decode().splitlines() == [
                 'ban {"channel_id": "bob@alice", "channel_type": 1}',
                 'ban {"channel_id": "troll", "channel_type": 1}',
                 'denylist {"channel_id": "lunch", "channel_type": 2, "uids": ["troll"]}',
-                'missing {"channel_id": "missed", "channel_type": 2}',
+                'missing {"channel_id": "午餐", "channel_type": 2}',
                 'token {"uid": "bob", "device_flag": 0}',
             ]
             rows = (await api.get("/cluster/channels"))["data"]
             chats = {row["channel_id"]: (row["ban"], row["subscriber_count"], row["last_msg_seq"]) for row in rows}
-            assert chats == {"lunch": (0, 1, 0), "missed": (0, 1, 1), "bob@alice": (1, 0, 0)}
+            assert chats == {"lunch": (0, 1, 0), "午餐": (0, 1, 1), "bob@alice": (1, 0, 0)}
             assert "troll" in [row["uid"] for row in await api.get("/user/restricted")]
             assert (await api.get("/cluster/devices"))["data"] == []
     finally:
