@@ -321,6 +321,21 @@ async def test_a_stop_signal_deletes_the_copy_and_releases_the_peer(nodes: Nodes
     await copy_data(node, peer)
 
 
+@pytest.mark.parametrize("name", ["SIGTERM", "SIGHUP"])
+async def test_a_second_stop_signal_does_not_interrupt_the_deletion_of_the_copy(nodes: Nodes, name: str) -> None:
+    peer = await nodes.start()
+    node = nodes.make(2, peer)
+    signal_twice = f"""
+import signal
+from wukong.backup import data_copy
+stop, delete = lambda: signal.raise_signal(signal.{name}), data_copy._delete_copy
+data_copy.complete = lambda *arguments: stop()
+data_copy._delete_copy = lambda directory: ((directory / "store").exists() and stop(), delete(directory))
+"""
+    await run_command(copy_arguments(node, peer), before=signal_twice, fails=True)
+    assert not any(node.data_dir.iterdir())
+
+
 async def test_other_users_cannot_read_a_copy_in_a_public_directory(nodes: Nodes) -> None:
     peer = await nodes.start()
     await build_index(peer)

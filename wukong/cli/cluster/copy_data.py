@@ -1,16 +1,19 @@
 """`wukong cluster copy-data`: its options. The work is in data_download.py."""
 
+import math
 import os
 import signal
+import time
 from functools import partial
 from pathlib import Path
+from types import FrameType
 from typing import Annotated
 
 import typer
 
 from wukong.cli.common import options
 from wukong.cli.common.command import command
-from wukong.cli.common.output import Result, run
+from wukong.cli.common.output import DOUBLE_PRESS_S, Result, run
 
 
 @command
@@ -42,8 +45,22 @@ def copy_data(
             f"the data would be copied to {config.data_dir}, where only a server of root would find it. Set rootDir in "
             f"{config_file} to an absolute path, or run this command as the server's user"
         )
-    # Clean up as after Ctrl-C, because no erasure reaches the remains of a copy. nohup's choice stays.
-    for number in (signal.SIGTERM, signal.SIGHUP):
-        if signal.getsignal(number) != signal.SIG_IGN:
-            signal.signal(number, signal.default_int_handler)
+    # No erasure reaches the remains of a copy, so they must be deleted.
+    _treat_stop_signals_as_ctrl_c()
     return run(copy_from_node(config, options.parse_api_urls(api), token or config.manager_token), as_json=as_json)
+
+
+def _treat_stop_signals_as_ctrl_c() -> None:
+    last_s = -math.inf
+
+    def interrupt(number: int, frame: FrameType | None) -> None:
+        nonlocal last_s
+        # A closed terminal and `timeout` can both signal twice, which would interrupt the clean-up.
+        if time.monotonic() - last_s > DOUBLE_PRESS_S:
+            last_s, handler = time.monotonic(), signal.getsignal(signal.SIGINT)
+            (handler if callable(handler) else signal.default_int_handler)(number, frame)
+
+    for number in (signal.SIGTERM, signal.SIGHUP):
+        # nohup's choice stays.
+        if signal.getsignal(number) != signal.SIG_IGN:
+            signal.signal(number, interrupt)
