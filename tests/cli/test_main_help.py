@@ -128,7 +128,7 @@ def test_examples_are_valid_command_lines(
 
 
 # The other commands do not call a server, or have a shared option with another meaning.
-NEW_NODE_CONFIG = "httpAddr: 127.0.0.1:5001"
+NEW_NODE_CONFIG = "httpAddr: 127.0.0.1:5001\nrootDir: {}"
 API_COMMANDS = [
     verb for verb in ALL_COMMANDS if "--api" in verb.options and verb.name not in ("context add", "restore")
 ]
@@ -141,7 +141,7 @@ def test_no_command_takes_another_servers_200_for_success(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("uids.txt").touch()
-    Path("wk.yaml").write_text(NEW_NODE_CONFIG)
+    Path("wk.yaml").write_text(NEW_NODE_CONFIG.format(tmp_path))
     with in_thread(FakeServer()) as server:
         server.answers, server.other_answer = {}, (200, body)
         for verb in API_COMMANDS:
@@ -161,7 +161,7 @@ def test_unreachable_server_is_reported_with_address_and_advice(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     if verb.name == "cluster copy-data":
-        Path("wk.yaml").write_text(NEW_NODE_CONFIG)
+        Path("wk.yaml").write_text(NEW_NODE_CONFIG.format(tmp_path))
     arguments = {"--api": [unused_address], "--tcp": [unused_address], "--yes": []}
     options = [word for option in verb.options & arguments.keys() for word in (option, *arguments[option])]
     result = wukong(*split_arguments(verb.examples[0].replace("/backups", ".")), *options, text="a line\n")
