@@ -27,8 +27,18 @@ def test_exactly_the_users_who_are_due_get_events_despite_failovers_and_restores
     assert cluster.violations == []
     # An idle run would prove nothing.
     assert min(cluster.counts[each] for each in ("event", "due user", "/conversations/clearUnread")) > 10
-    assert cluster.counts["chat with 1 late events"] and cluster.counts["outage: rejects some"]
-    assert cluster.counts["repeat"] and cluster.counts["/user/forget"]
+
+
+@pytest.mark.slow
+def test_the_simulation_also_passes_its_rare_situations() -> None:
+    # Which seed has which situation changes with the timing of the server's code.
+    unseen = {"chat with 1 late events", "outage: rejects some", "repeat", "/user/forget"}
+    for seed in range(1, MAX_SEEDS):
+        cluster = run_seed(seed)
+        assert cluster.violations == [], f"seed {seed}"
+        if not (unseen := {each for each in unseen if not cluster.counts[each]}):
+            break
+    assert not unseen
 
 
 async def _no_barrier(*arguments: Any) -> None:
