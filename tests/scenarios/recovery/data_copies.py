@@ -87,6 +87,8 @@ async def copy_data(node: NodeProcess, peer: NodeProcess) -> Any:
 def running_command(arguments: list[str], output: Path, before: str = "") -> Iterator[Forked]:
     """before: Python code that the command runs first."""
     output.unlink(missing_ok=True)
+    # The command would inherit an ignored SIGHUP from a test run under nohup.
+    before = f"import signal; signal.signal(signal.SIGHUP, signal.SIG_DFL)\n{before}"
     command = forkserver(ROOT).start(arguments, output, before)
     try:
         yield command
