@@ -350,8 +350,12 @@ async def test_webhooks_trust_new_authorities_after_sighup(
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer):
-            heads.append(await reader.readuntil(b"}]"))
+            head = await reader.readuntil(b"}]")
             writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
+        # Closing TLS takes a round trip. If the test ended before that, the open socket would fail a later test.
+        with contextlib.suppress(OSError):
+            await writer.wait_closed()
+        heads.append(head)
 
     async with await asyncio.start_server(answer, "127.0.0.1", 0, ssl=tls) as backend:
         address = f"https://localhost:{backend.sockets[0].getsockname()[1]}/"
