@@ -59,7 +59,7 @@ class Node:
 
 async def log_in(port: int, uid: str) -> Connection:
     client = await Connection.open("tcp", port)
-    token = jwt.encode({"sub": uid, "iat": int(time.time()), "exp": time.time() + 3_600}, SECRET)
+    token = jwt.encode({"sub": uid, "iat": int(time.time()), "exp": time.time() + 3_600}, jwt.Key.load(SECRET, "HS256"))
     client.send_json(
         {"id": "1", "method": "connect", "params": {"uid": uid, "token": token, "deviceId": os.urandom(8).hex()}}
     )

@@ -40,7 +40,7 @@ jobs:
       - if: ${{ !matrix.container }}
         uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - run: scripts/build-wheel
       - name: Check that the wheel has the tag's version and the compiled codec
         run: |
@@ -60,7 +60,7 @@ jobs:
       - uses: actions/checkout@v7
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version: "3.14"
       - run: |
           pip install build
           python -m build --sdist --outdir dist
@@ -120,7 +120,7 @@ jobs:
     steps:
       - uses: actions/setup-node@v7
         with:
-          node-version: 24 # trusted publishing needs npm 11.5.1, and Node 22 comes with npm 10
+          node-version: 26 # trusted publishing needs npm 11.5.1
           registry-url: https://registry.npmjs.org
       # The archive of the release itself. The step fails if its version is not the tag's.
       - run: gh release download "$TAG" --repo "$GITHUB_REPOSITORY" --pattern "wukong-im-client-${TAG#v}.tgz"

@@ -63,7 +63,7 @@ class Apns:
     def _renew_token(self) -> None:
         self._issued_at = int(time.time())
         claims = {"iss": self._config.team_id, "iat": self._issued_at}
-        self._token = jwt.encode(claims, self._key, algorithm="ES256", headers={"kid": self._config.key_id})
+        self._token = jwt.encode(claims, jwt.Key.load(self._key, "ES256"), headers={"kid": self._config.key_id})
 
 
 def build_apple_headers(notification: Notification) -> dict[str, str]:

@@ -41,7 +41,7 @@ def logins(
 
 def signed(key: bytes = KEY, algorithm: str = "HS256", **claims: Any) -> str:
     whole = {"iss": ISSUER, "exp": time.time() + 3600, "iat": time.time(), "username": "boss", **claims}
-    return jwt.encode({name: value for name, value in whole.items() if value is not None}, key, algorithm=algorithm)
+    return jwt.encode({name: value for name, value in whole.items() if value is not None}, jwt.Key.load(key, algorithm))
 
 
 class ManagerApi(Api):

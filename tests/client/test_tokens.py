@@ -39,7 +39,7 @@ def test_a_uid_that_leaves_no_room_for_the_time_of_signing_gets_a_token_without_
     uid = "a" * 2_959
     token = sign_token(SECRET, uid)
     assert len(token) == MAX_SIGNED_TOKEN_CHARS
-    assert jwt.decode(token, SECRET, ["HS256"]).keys() == {"sub", "exp", "device_level"}
+    assert jwt.decode(token, jwt.Key.load(SECRET, "HS256")).keys() == {"sub", "exp", "device_level"}
 
 
 @pytest.mark.parametrize(

@@ -31,7 +31,7 @@ FIRST_WORKERS_GATEWAY = 2
 
 
 def sign(uid: str) -> str:
-    return jwt.encode({"sub": uid, "exp": time.time() + 3_600}, SECRET)
+    return jwt.encode({"sub": uid, "exp": time.time() + 3_600}, jwt.Key.load(SECRET, "HS256"))
 
 
 class Device:

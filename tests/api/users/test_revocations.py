@@ -36,7 +36,9 @@ class Site(Api):
 
     def sign(self, uid: str = "ann", **claims: Any) -> str:
         claims = {"sub": uid, "exp": START_S + 10**6, "iat": int(self.now_s), **claims}
-        return jwt.encode({name: value for name, value in claims.items() if value is not None}, SECRET)
+        return jwt.encode(
+            {name: value for name, value in claims.items() if value is not None}, jwt.Key.load(SECRET, "HS256")
+        )
 
     async def logs_in(self, token: str, uid: str = "ann") -> bool:
         try:

@@ -92,7 +92,7 @@ async def post(session: aiohttp.ClientSession, route: str, status: int = 200, **
 async def test_a_login_gives_tokens_until_the_logout(app: App) -> None:
     async with user(app, " Zoë ") as zoe, AdminClient(app.server.http_url, TOKEN) as admin:
         session = await post(zoe, "session")
-        assert jwt.decode(session.pop("token"), SECRET, ["HS256"])["sub"] == "zoë"
+        assert jwt.decode(session.pop("token"), jwt.Key.load(SECRET, "HS256"))["sub"] == "zoë"
         assert session == {"uid": "zoë", "url": app.server.ws_url}
         assert "zoë" in await admin.subscribers("general")
         await post(zoe, "logout")

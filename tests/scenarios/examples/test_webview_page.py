@@ -60,7 +60,7 @@ class NativeApp:
         # The server accepts a token beyond its expiry, for clocks that differ.
         expiry_s = int(time.time()) - CLOCK_SKEW_S + lifetime_s
         claims = {"sub": self.ann, "exp": expiry_s, "device_flag": 0, "device_level": 2}
-        await self.run("setToken", jwt.encode(claims, SECRET))
+        await self.run("setToken", jwt.encode(claims, jwt.Key.load(SECRET, "HS256")))
 
     async def show(self) -> None:
         await self.run("show")

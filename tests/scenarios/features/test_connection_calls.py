@@ -29,7 +29,7 @@ SETTINGS = {
 
 
 def signed_token(uid: str, valid_s: float = 3_600) -> str:
-    return jwt.encode({"sub": uid, "exp": time.time() + valid_s}, SECRET)
+    return jwt.encode({"sub": uid, "exp": time.time() + valid_s}, jwt.Key.load(SECRET, "HS256"))
 
 
 @pytest.fixture(scope="module")
@@ -132,7 +132,7 @@ async def test_only_a_login_with_a_checked_token_may_call(nodes: ClusterProcesse
     await set_token(api, visitor, "right")
     for uid, token in [(ann, "right"), (ann, None), (visitor, "right"), (visitor, None)]:
         assert (await (await devices.log_in(port, uid, token)).call("sync"))["chats"] == []
-    forged = jwt.encode({"sub": visitor, "exp": time.time() + 60}, SECRET.upper())
+    forged = jwt.encode({"sub": visitor, "exp": time.time() + 60}, jwt.Key.load(SECRET.upper(), "HS256"))
     for uid, token in [(visitor, ""), (visitor, "wrong"), (visitor, forged), (MANAGER_UID, ""), (MANAGER_UID, None)]:
         client = await devices.log_in(port, uid, token)
         assert (await client.enable_hints(chats=True))["calls"] == []

@@ -56,7 +56,7 @@ async def test_a_signed_token_logs_in_and_its_expiry_ends_the_session(
 
     def token(lasts_s: float, secret: str = SECRET) -> str:
         ends_s = int(time.time() - signed_tokens.CLOCK_SKEW_S + lasts_s)
-        return jwt.encode({"sub": "alice", "exp": ends_s, "device_level": 1}, secret, "HS256")
+        return jwt.encode({"sub": "alice", "exp": ends_s, "device_level": 1}, jwt.Key.load(secret, "HS256"))
 
     async with open_api(server.http_url) as api:
         for wrong in ("", token(60, SECRET * 2), token(-60)):

@@ -195,7 +195,9 @@ class ApnsServer(VendorServer):
         assert re.fullmatch("/3/device/[0-9a-f]{64}", path)
         scheme, token = headers["authorization"].split()
         assert (scheme, jwt.get_unverified_header(token)["kid"]) == ("bearer", "ABC123DEFG")
-        claims = jwt.decode(token, self.keys.apns.public_key(), ["ES256"], WITHOUT_TIMES, issuer="DEF123GHIJ")
+        claims = jwt.decode(
+            token, jwt.Key.load(self.keys.apns.public_key(), "ES256"), options=WITHOUT_TIMES, issuer="DEF123GHIJ"
+        )
         assert 0 <= time.time() - claims["iat"] < 3600, "ExpiredProviderToken"
         if token not in self.tokens:
             assert claims["iat"] - self._last_issued_at >= 1200, "TooManyProviderTokenUpdates"
@@ -299,7 +301,7 @@ class FcmServer(VendorServer):
             return web.json_response({"error": "invalid_grant"}, status=400)
         assert form["grant_type"] == "urn:ietf:params:oauth:grant-type:jwt-bearer"
         key, audience = self.keys.google.public_key(), "https://oauth2.googleapis.com/token"
-        claims = jwt.decode(str(form["assertion"]), key, ["RS256"], audience=audience, issuer=self.ACCOUNT)
+        claims = jwt.decode(str(form["assertion"]), jwt.Key.load(key, "RS256"), audience=audience, issuer=self.ACCOUNT)
         assert claims["scope"] == "https://www.googleapis.com/auth/firebase.messaging"
         assert claims["exp"] - claims["iat"] <= 3600
         self.tokens.append(base64url(os.urandom(16)))
@@ -358,7 +360,9 @@ class WebPushServer(VendorServer):
         vapid = re.fullmatch(r"vapid t=([\w.-]+), ?k=([\w-]+)", headers["Authorization"])
         assert vapid is not None
         assert vapid[2] == base64url(point_of(self.keys.vapid))
-        claims = jwt.decode(vapid[1], self.keys.vapid.public_key(), ["ES256"], WITHOUT_TIMES, audience=self.url)
+        claims = jwt.decode(
+            vapid[1], jwt.Key.load(self.keys.vapid.public_key(), "ES256"), options=WITHOUT_TIMES, audience=self.url
+        )
         assert 0 < claims["exp"] - time.time() <= 24 * 3600
         assert claims["sub"] == "mailto:ops@example.com"
         if vapid[1] not in self.tokens:
