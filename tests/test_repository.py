@@ -85,7 +85,8 @@ def test_setup_says_that_it_compiles_the_codec_if_it_has_cargo(tmp_path: Path) -
     ("versions", "named", "taken"),
     [
         ({"python3": (3, 15), "python3.14": (3, 14), "python3.12": (3, 12)}, "", "python3.14"),
-        ({"python3": (3, 12), "python3.14": (3, 14)}, "", "python3"),
+        ({"python3": (3, 12), "python3.14": (3, 14)}, "", "python3.14"),
+        ({"python3": (3, 12), "python3.13": (3, 13)}, "", "python3"),
         ({"python3": (3, 12), "my python": (3, 11)}, "my python", "my python"),
         ({"python3": (3, 9), ".local/bin/python3.14": (3, 14)}, "", ".local/bin/python3.14"),
     ],
