@@ -70,12 +70,11 @@ func (c *Cluster) SendText(ctx context.Context, group, sender, text string) (int
 		return 0, err
 	}
 	// All attempts use the same client_msg_no, so the server stores the message only once.
-	clientMsgNo := rand.Text()
 	body := wukong.SendBody{
 		ChannelId:   group,
 		ChannelType: groupChannelType,
 		FromUid:     &sender,
-		ClientMsgNo: &clientMsgNo,
+		ClientMsgNo: new(rand.Text()),
 		Payload:     payload,
 	}
 	var sent wukong.SentShape

@@ -1,10 +1,10 @@
 module example.com/backend
 
-go 1.26.0
+go 1.27.0
 
 require (
-	github.com/golang-jwt/jwt/v5 v5.3.1
-	github.com/oapi-codegen/runtime v1.9.1
+	github.com/golang-jwt/jwt/v5 v5.5.0
+	github.com/oapi-codegen/runtime v1.11.1
 )
 
 require (
