@@ -108,7 +108,7 @@ final class Cluster {
         System.err.println(node.getBasePath() + " failed, trying the next node: " + error);
       }
       current.compareAndSet(index, (index + 1) % nodes.size());
-      Thread.sleep(RETRY_DELAY.toMillis());
+      Thread.sleep(RETRY_DELAY);
     }
   }
 

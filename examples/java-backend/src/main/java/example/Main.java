@@ -18,9 +18,9 @@ import org.openapitools.client.ApiException;
 public final class Main {
   private Main() {}
 
-  public static void main(String[] args) throws ApiException, InterruptedException, IOException {
+  static void main() throws ApiException, InterruptedException, IOException {
     String token = signLoginToken("bob", requireEnv("WK_WUKONG_TOKENSECRET"));
-    System.out.println("login token for bob: " + token);
+    IO.println("login token for bob: " + token);
 
     String urls = System.getenv().getOrDefault("WUKONG_API", "http://127.0.0.1:5001");
     var cluster = new Cluster(List.of(urls.split(",")), requireEnv("WK_BACKENDTOKEN"));
@@ -29,11 +29,11 @@ public final class Main {
       String group = "lunch-" + UUID.randomUUID();
       cluster.createGroup(group, List.of("alice"));
       cluster.addMember(group, "bob");
-      System.out.println("type messages for the group " + group);
+      IO.println("type messages for the group " + group);
 
       while (lines.hasNextLine()) {
         long id = cluster.sendText(group, "alice", lines.nextLine());
-        System.out.println("sent message " + id);
+        IO.println("sent message " + id);
       }
     } finally {
       server.stop(0);

@@ -45,8 +45,7 @@ final class Webhook implements HttpHandler {
   private static void printMessages(MessageShape[] messages) {
     // The server can report a message twice. If that matters, skip the ids that you have handled.
     for (MessageShape message : messages) {
-      System.out.println(
-          "webhook: message " + message.getMessageId() + " from " + message.getFromUid());
+      IO.println("webhook: message " + message.getMessageId() + " from " + message.getFromUid());
     }
   }
 
