@@ -323,7 +323,7 @@ async function takeStep(name, chats) {
 /** Waits until the two values are equal, and otherwise fails with their difference. */
 async function assertEventually(read, what) {
   let [actual, expected] = await read();
-  for (const endMs = Date.now() + SETTLE_MS; !isDeepStrictEqual(actual, expected) && Date.now() < endMs; ) {
+  for (const endMs = Date.now() + SETTLE_MS; !isDeepStrictEqual(actual, expected) && Date.now() < endMs;) {
     await sleep(50);
     [actual, expected] = await read();
   }
@@ -344,7 +344,7 @@ const callAsAnn = (call, [id, type], body) =>
 
 async function readHistory(chat) {
   const rows = [];
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     const page = await callAsAnn("history", chat, { above: rows.at(-1)?.message_seq ?? 0, limit: 100 });
     rows.push(...page.messages);
     hasMore = page.more;

@@ -51,7 +51,7 @@ export function encodeUtf8(text: string): Uint8Array {
 export function decodeUtf8(bytes: Uint8Array): string {
   const codes = new Uint16Array(bytes.length);
   let length = 0;
-  for (let index = 0; index < bytes.length; ) {
+  for (let index = 0; index < bytes.length;) {
     const first = bytes[index++] ?? 0;
     if (first < 0xc2 || first > 0xf4) {
       codes[length++] = first < 0x80 ? first : REPLACEMENT;

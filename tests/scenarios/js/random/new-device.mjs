@@ -8,7 +8,7 @@ const decode = (base64) => Buffer.from(base64, "base64").toString();
 
 async function readHistory({ uid, keepsDeleted }, chat) {
   const rows = [];
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     const above = rows.at(-1)?.message_seq ?? 0;
     const page = await call(uid, "history", { ...toFields(chat), above, limit: 100, hide_deleted: !keepsDeleted });
     rows.push(...page.messages);
@@ -19,7 +19,7 @@ async function readHistory({ uid, keepsDeleted }, chat) {
 
 async function readEntries(uid) {
   const entries = [];
-  for (let hasMore = true; hasMore; ) {
+  for (let hasMore = true; hasMore;) {
     const page = await call(uid, "sync", { have: entries.map((each) => each.tag).join("") });
     entries.push(...page.chats);
     hasMore = page.more;

@@ -46,7 +46,7 @@ export async function searchBeyondList(page: SyncAnswer, search: Search): Promis
     }
   };
   const readAll = async (ids: ChatId[]) => {
-    for (let left = ids; left.length > 0; ) {
+    for (let left = ids; left.length > 0;) {
       const asked = takeIds(left, search.pageCount, ([id]) => id);
       const answer = await search.read(asked);
       take(answer?.chats ?? []);

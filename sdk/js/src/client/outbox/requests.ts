@@ -96,7 +96,7 @@ async function readExactEdit({ calls }: Context, { action, chat }: ChangeItem, s
 async function findUnseen({ calls, connection }: Context, item: ChangeItem): Promise<HistoryAnswer | undefined> {
   const { seenSeq, seen, belowSeq, createdAtMs, unseenSinceMs = createdAtMs } = item.action;
   const createdAt = connection.now - Math.ceil((Date.now() - unseenSinceMs) / 1000);
-  for (let below = belowSeq; ; ) {
+  for (let below = belowSeq; ;) {
     const fields = {
       ...item.chat.fields,
       ...(below && { below }),

@@ -134,7 +134,7 @@ export class NameSearch {
   /** Makes one call at a time, and stops with the search. The poller repeats what has failed. */
   async #read(canRead: () => boolean): Promise<void> {
     const { client, redraw } = this.#context;
-    for (let count = -1; canRead() && this.isLoading && client.chats.length > count; ) {
+    for (let count = -1; canRead() && this.isLoading && client.chats.length > count;) {
       count = client.chats.length;
       await client.loadMoreChats().catch(() => undefined);
     }

@@ -113,7 +113,7 @@ export class Roster {
 
   async #readPage(cursor: string) {
     const items: Member[] = [];
-    for (let after = cursor; ; ) {
+    for (let after = cursor; ;) {
       const { uids, moderators = [], count, next } = await this.#chat.members(after);
       this.#counts = { ofPage: count, ofEntry: this.#chat.memberCount };
       items.push(...uids.map((uid) => ({ uid, isModerator: moderators.includes(uid) })));

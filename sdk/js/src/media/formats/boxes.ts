@@ -18,7 +18,7 @@ export interface Box extends Range {
 /** Lists the boxes in a range of the file. */
 export async function* readBoxes(file: FileWindow, from: number, to: number): AsyncGenerator<Box> {
   // QuickTime may end a list with four zero bytes.
-  for (let start = from; start + 8 <= to; ) {
+  for (let start = from; start + 8 <= to;) {
     const header = await file.readUpTo(start, 16);
     const type = readText(header, 4, 4);
     if (!/^[ -~\xa9]{4}$/.test(type)) {

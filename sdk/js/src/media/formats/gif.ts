@@ -15,7 +15,7 @@ export const parseGif: Parser = async (file, findings) => {
   const header = await file.read(0, HEADER_BYTES);
   findings.storedSize = { width: readNumber(header, 6, 2, true), height: readNumber(header, 8, 2, true) };
   let framesCount = 0;
-  for (let start = HEADER_BYTES + measurePalette(readNumber(header, 10, 1)); start < file.size; ) {
+  for (let start = HEADER_BYTES + measurePalette(readNumber(header, 10, 1)); start < file.size;) {
     const block = await file.readUpTo(start, 14);
     if (block[0] === TRAILER) {
       return findings.replace(start + 1, file.size);

@@ -10,7 +10,7 @@ const EXIF_LIMIT_BYTES = 1024 * 1024;
 
 export const parsePng: Parser = async (file, findings) => {
   let hasPixels = false;
-  for (let start = SIGNATURE_BYTES; start < file.size; ) {
+  for (let start = SIGNATURE_BYTES; start < file.size;) {
     const header = await file.read(start, 8);
     const length = readNumber(header, 0, 4);
     const name = readText(header, 4, 4);

@@ -24,7 +24,7 @@ export const searchFirstTags: Parser = async (file, findings) => {
 
 /** Matroska and WebM may have their tags anywhere between the clusters of frames. */
 export const searchMatroskaTags: Parser = async (file, findings) => {
-  for (let start = 0; start < file.size; ) {
+  for (let start = 0; start < file.size;) {
     const header = await file.readUpTo(start, 12);
     const idBytes = measureNumber(header, 0);
     const sizeBytes = measureNumber(header, idBytes);

@@ -20,7 +20,7 @@ export const parseWebp: Parser = async (file, findings) => {
   const edits: Edit[] = [];
   let keptBytes = HEADER_BYTES;
   let hasOrientation = false;
-  for (let start = HEADER_BYTES; start < riffEnd; ) {
+  for (let start = HEADER_BYTES; start < riffEnd;) {
     const header = await file.read(start, 8);
     const name = readText(header, 0, 4);
     const length = readNumber(header, 4, 4, true);

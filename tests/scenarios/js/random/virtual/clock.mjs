@@ -89,7 +89,7 @@ function runServer(untilMs) {
 
 function read(sizeBytes) {
   const bytes = Buffer.allocUnsafe(sizeBytes);
-  for (let doneBytes = 0; doneBytes < sizeBytes; ) {
+  for (let doneBytes = 0; doneBytes < sizeBytes;) {
     const count = readSync(SOCKET, bytes, doneBytes, sizeBytes - doneBytes);
     if (count === 0) {
       // The server has printed why it has ended.
