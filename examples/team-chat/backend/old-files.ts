@@ -6,7 +6,7 @@ import { readFile } from "node:fs/promises";
 import { GetObjectCommand, S3Client } from "@aws-sdk/client-s3";
 import { getSignedUrl } from "@aws-sdk/s3-request-presigner";
 import { Router } from "express";
-import { authenticate, Refusal } from "./requests.js";
+import { authenticate, Refusal } from "./requests.ts";
 
 const { S3_BUCKET, S3_ENDPOINT, S3_ADDRESSING_STYLE, AWS_REGION } = process.env;
 const SIGNATURE_LIFETIME_S = 300;

@@ -5,11 +5,11 @@ const NAME = /^[\p{L}\p{N}][\p{L}\p{N}-]{0,31}$/u;
 
 /** An error whose text is meant for the user. */
 export class Refusal extends Error {
-  constructor(
-    readonly status: number,
-    text: string,
-  ) {
+  readonly status: number;
+
+  constructor(status: number, text: string) {
     super(text);
+    this.status = status;
   }
 }
 

@@ -3,8 +3,8 @@ import { randomBytes } from "node:crypto";
 import cookieSession from "cookie-session";
 import express, { type ErrorRequestHandler, type Request } from "express";
 import { ApiError, signToken, WukongApi } from "wukong-im-client/backend";
-import { oldFiles } from "./old-files.js";
-import { authenticate, Refusal, readName, readText } from "./requests.js";
+import { oldFiles } from "./old-files.ts";
+import { authenticate, Refusal, readName, readText } from "./requests.ts";
 import team from "./team.json" with { type: "json" };
 
 const { env } = process;

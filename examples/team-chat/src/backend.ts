@@ -3,11 +3,11 @@
 const TIMEOUT_MS = 20_000;
 
 export class RequestError extends Error {
-  constructor(
-    readonly status: number,
-    text: string,
-  ) {
+  readonly status: number;
+
+  constructor(status: number, text: string) {
     super(text);
+    this.status = status;
   }
 }
 

@@ -25,7 +25,7 @@ CREDENTIALS = {
 }
 START_TIMEOUT_S = 90
 FILE_LIMIT_BYTES = 1 << 20
-BACK_END = ["node", "--import", str(EXAMPLE / "node_modules/tsx/dist/loader.mjs"), str(EXAMPLE / "backend/server.ts")]
+BACK_END = ["node", str(EXAMPLE / "backend/server.ts")]
 
 
 def run(*command: str | Path, cwd: Path = ROOT) -> None:
