@@ -180,6 +180,7 @@ test("an upload needs the rules to allow both it and the chat's history", async 
 test("a server without /user/call is named as the cause, and a nested body is the caller's fault", async (context) => {
   const call = createBackend(serveCalls(context, { sync: () => refuse(404) }).api, "ann");
   await assert.rejects(call("sync", {}), { status: 503, code: "server_too_old", message: /upgrade all its nodes/ });
-  const have = JSON.parse(`${"[".repeat(100_000)}${"]".repeat(100_000)}`);
+  // In Node 26, JSON.stringify handles arrays of any depth, but it still recurses into objects with numeric keys.
+  const have = JSON.parse(`${'{"0":'.repeat(100_000)}0${"}".repeat(100_000)}`);
   await assert.rejects(call("sync", { have }), { ...INVALID, message: /nested too deeply/ });
 });

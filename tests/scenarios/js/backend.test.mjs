@@ -316,6 +316,16 @@ test("a server without /user/call is named as the cause", async () => {
   assert.deepEqual(errors, [msg]);
 });
 
+test("a nested body is the caller's fault, whether the back end or the server notices it", async () => {
+  const url = await listen(createHandler(api, { authenticate }));
+  const arrays = `${"[".repeat(100_000)}${"]".repeat(100_000)}`;
+  const objects = `${'{"0":'.repeat(20_000)}0${"}".repeat(20_000)}`;
+  for (const have of [arrays, objects]) {
+    const { status, code } = await post(`${url}/sync`, `{"have":${have}}`);
+    assert.deepEqual([status, code], [400, "invalid_request"]);
+  }
+});
+
 test("the online status of no users is an empty list", async () => {
   assert.deepEqual(await api.userOnlinestatus([]), []);
 });
