@@ -56,7 +56,7 @@ async def test_guests_chat_and_like_and_only_the_host_moderates(
         lines = guest.locator("#log p")
         await expect(lines).to_have_text(["Host Good evening", "Host Welcome"])
         await expect(guest.get_by_label("Slow mode")).to_be_hidden()
-        await guest.get_by_label("Like").dblclick()
+        await guest.get_by_role("button", name="Like").dblclick()
         for words in (MARKUP, "again"):
             await say(guest, words)
         await expect(guest.get_by_role("alert")).to_contain_text("Slow mode: wait")
