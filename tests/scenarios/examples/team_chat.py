@@ -38,7 +38,8 @@ def run(*command: str | Path, cwd: Path = ROOT) -> None:
 def build(folder: Path) -> None:
     """Install the packages, and build the page into `dist` of the folder."""
     run("scripts/setup", "team-chat")
-    run("npm", "run", "build", "--", "--outDir", folder / "dist", cwd=EXAMPLE)
+    # Vite refuses a second build of the same project, so the tests' processes take turns.
+    run("flock", EXAMPLE, "npm", "run", "build", "--", "--outDir", folder / "dist", cwd=EXAMPLE)
 
 
 @contextlib.contextmanager
