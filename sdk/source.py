@@ -29,7 +29,7 @@ def modules_of(folder: Path) -> list[Path]:
 
 def renamed(source: str, modules: list[Path]) -> str:
     """Rename the package before its own modules. Configuration keys such as `wukong.userCalls` keep their names."""
-    names = "|".join({"_native", *(module.parts[0].removesuffix(".py") for module in modules)})
+    names = "|".join({module.parts[0].removesuffix(".py") for module in modules})
     source = re.sub(rf"\bwukong(?=\.(?:(?:{names})\b|\{{))", "wukong_client", source)
     return re.sub(r"^from wukong import", "from wukong_client import", source, flags=re.M)
 

@@ -8,12 +8,12 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+from wukong.protocol.native import CODEC_KIND
 
 from benchmarks.counts.plan import Plan, Results
 from benchmarks.counts.report import format_details
 from benchmarks.counts.runner import RunError, measure, measure_commit
 from benchmarks.servers import ROOT
-from wukong.protocol.native import CODEC_KIND
 
 FOLDER = Path(__file__).with_name("figures")
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"

@@ -8,11 +8,11 @@ import tempfile
 from pathlib import Path
 
 import msgspec
+from wukong.protocol.native import CODEC_KIND, PLAIN_ENV
 
 from benchmarks.counts.plan import Job, Plan, Results
 from benchmarks.servers import ROOT, server_of, write_configs
 from tests.support.ports import free_port
-from wukong.protocol.native import CODEC_KIND, PLAIN_ENV
 
 # The day's own pings are the only ones.
 CONFIG = """\

@@ -14,7 +14,6 @@ from tests.support.forkserver import run_wukong
 from tests.support.ports import free_port
 from wukong import __version__
 from wukong.cli.main import COMMAND_GROUPS
-from wukong.protocol import native
 
 pytestmark = pytest.mark.slow
 
@@ -58,7 +57,7 @@ def test_full_disk_is_reported_with_the_path(command: str, file: str, tmp_path: 
 
 
 def test_version_as_json(wukong: RunWukong) -> None:
-    assert json_output(wukong("version", "--json")) == {"version": __version__, "codec": native.CODEC_KIND}
+    assert json_output(wukong("version", "--json")) == {"version": __version__, "codec": "plain"}
 
 
 def test_help_lists_the_commands() -> None:

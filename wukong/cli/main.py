@@ -147,16 +147,11 @@ def _prepare_help(parent: typer.Typer) -> None:
 def version() -> Result:
     """Print the version.
 
-    On a terminal, and with --json, the output also shows whether the message codec is compiled or pure Python.
-
     Example: wukong version
     """
     from wukong import __version__
-    from wukong.protocol import native
 
-    # Scripts expect the version alone.
-    codec = f" ({native.CODEC_KIND} codec)" if sys.stdout.isatty() else ""
-    return Result({"version": __version__, "codec": native.CODEC_KIND}, __version__ + codec)
+    return Result({"version": __version__, "codec": "plain"}, __version__)
 
 
 def _accept_wukongim_arguments() -> None:

@@ -103,8 +103,6 @@ CASES: list[tuple[CheckResult | list[CheckResult], str, str]] = [
     (machine.evaluate_worker_count(7, 8, 16 << 30), WARNING, "7 workers on 8 processors, which is more than"),
     (machine.evaluate_worker_count(4, 8, 2 << 30), WARNING, "4 workers on 8 processors, which is more than"),
     (machine.evaluate_worker_count(2, 2, 16 << 30), WARNING, "2 workers on 2 processors, which is more than"),
-    (machine.evaluate_codec("compiled"), OK, "compiled"),
-    (machine.evaluate_codec("plain"), NOTE, "not compiled"),
     (certificate(-400, 300), OK, "valid until 2026-10-28"),
     (certificate(-400, 3), WARNING, "expires on"),
     (certificate(-400, -1), ERROR, "expired on"),

@@ -27,7 +27,6 @@ from wukong.cli.doctor.cluster import NodeReport
 from wukong.cluster.links.addresses import split_address
 from wukong.cluster.probe import query_peers
 from wukong.config import Config
-from wukong.protocol import native
 from wukong.store.datadir import running_server_pid
 from wukong.util.process import available_cpus, available_memory_bytes
 
@@ -82,7 +81,6 @@ async def run_checks(
         results += disk.check_disk(config.data_dir, config.wukong.disk_reserve_bytes) + data_results
         results += ports.check_ports(config, pid)
     results += [machine.check_file_limit(max(pid, 0)), machine.check_kernel(), machine.check_time_service()]
-    results.append(machine.evaluate_codec(native.CODEC_KIND))
     if config is not None:
         results.append(machine.evaluate_worker_count(config.wukong.workers, available_cpus(), available_memory_bytes()))
     own_url = f"http://{config.http_addr.from_here}" if config is not None else ""
