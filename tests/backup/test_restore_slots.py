@@ -29,7 +29,7 @@ async def test_sessions_streams_and_the_node_table_are_cleared() -> None:
         assert state.effects == []
     state = stack.node.states[slot]
     assert presence.sessions_of(state, "alice") == []
-    assert webhooks.enabled_kinds(state.settings) & webhooks.ONLINE
+    assert webhooks.is_enabled(state.settings, webhooks.ONLINE)
     assert presence.is_session_sweep_due(state), "the back end has to be notified that she is offline"
     assert nodes.node_table(stack.node.states[0]) == {}
     # The rows contain all of it.

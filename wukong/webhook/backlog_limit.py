@@ -56,7 +56,9 @@ class BacklogLimit:
         for slot in sorted(self._led_slots):
             state, count = self._node.states[slot], 0
             while (
-                not self.has_back_end and state.slot_row.webhooks.records and not webhooks.enabled_kinds(state.settings)
+                not self.has_back_end
+                and state.slot_row.webhooks.records
+                and not any(webhooks.is_enabled(state.settings, kind) for kind in EVENT_NAMES)
             ):
                 count += await self._drop(slot, DROP_RECORDS)
             if count:

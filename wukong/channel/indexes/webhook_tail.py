@@ -9,7 +9,7 @@ IDS_LIMIT_COUNT: Final = 2_048
 VALUES_LIMIT_BYTES: Final = 256 * KIB
 
 QueueRow = tuple[int, int, bytes]
-"""A record's id, the bit set of its event kinds, and its encoded row."""
+"""A record's id, the number of its queue, and its encoded row."""
 
 
 class WebhookTail:
@@ -23,13 +23,13 @@ class WebhookTail:
         """By id. Callers only read it."""
         self._size_bytes = 0
 
-    def put(self, record_id: int, kinds: int, value: bytes) -> None:
+    def put(self, record_id: int, queue_number: int, value: bytes) -> None:
         """Copy a record that was added to the store or changed there."""
         if record_id <= self.after_id:
             return
         if record_id in self.rows:
             self.drop(record_id)
-        self.rows[record_id] = record_id, kinds, value
+        self.rows[record_id] = record_id, queue_number, value
         self._size_bytes += len(value)
         while record_id - self.after_id > IDS_LIMIT_COUNT or self._size_bytes > VALUES_LIMIT_BYTES:
             self.after_id += 1
@@ -40,11 +40,11 @@ class WebhookTail:
         if record_id in self.rows:
             self._size_bytes -= len(self.rows.pop(record_id)[2])
 
-    def read(self, kind: int, ids: range, limit: int) -> list[QueueRow]:
-        """The first records of an event kind among ids that are all above `after_id`."""
+    def read(self, queues: tuple[int, ...], ids: range, limit: int) -> list[QueueRow]:
+        """The first records of these queues among ids that are all above `after_id`."""
         found: list[QueueRow] = []
         # In pieces, so that a reader who is far behind does not pass all ids for each page.
         while ids and len(found) < limit:
-            found += [row for row in map(self.rows.get, ids[:limit]) if row is not None and row[1] & kind]
+            found += [row for row in map(self.rows.get, ids[:limit]) if row is not None and row[1] in queues]
             ids = ids[limit:]
         return found[:limit]

@@ -59,7 +59,7 @@ def cover_answer(state: State, channel: ChannelId, message: Message) -> None:
 
 def _is_checked(state: State, channel: ChannelId) -> bool:
     has_read_positions = channel.type not in TYPES_WITHOUT_CONVERSATIONS
-    return has_read_positions and bool(webhooks.enabled_kinds(state.settings) & webhooks.UNREAD)
+    return has_read_positions and webhooks.is_enabled(state.settings, webhooks.UNREAD)
 
 
 def _add_check(state: State, channel: ChannelId, first_seq: int, end: bytes) -> int:

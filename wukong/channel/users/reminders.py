@@ -71,7 +71,7 @@ def add_period(
     seqs: the check's first and last message. is_answer: the check is that of a bot's streamed answer."""
     view = view_of(state, channel, uid, CALLS)
     is_recipient = view.is_stored_member and uid != state.settings.system_uid
-    if (row := view.row) is None or not is_recipient or not webhooks.enabled_kinds(state.settings) & UNREAD:
+    if (row := view.row) is None or not is_recipient or not webhooks.is_enabled(state.settings, UNREAD):
         return
     answer_seq = seqs[0] if is_answer else 0
     newest = webhooks.find_record(state, UNREAD, row.reminder_ids[-1]) if row.reminder_ids else None
@@ -174,7 +174,7 @@ def has_forgotten_mark(state: State, uid: str) -> bool:
 
 def delete_forgotten_mark(state: State, uid: str) -> None:
     """Delete the mark of a uid that gets a token, so that it does not apply again when that token is deleted."""
-    is_enabled = state.settings.format >= REMINDERS_FORMAT and webhooks.enabled_kinds(state.settings) & UNREAD
+    is_enabled = state.settings.format >= REMINDERS_FORMAT and webhooks.is_enabled(state.settings, UNREAD)
     if is_enabled and has_forgotten_mark(state, uid):
         state.delete(_mark_key(uid))
 
