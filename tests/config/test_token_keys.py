@@ -48,3 +48,16 @@ def test_token_key_without_token_checks_causes_a_warning(tmp_path: Path) -> None
     config, warnings = load(f"rootDir: {tmp_path}\nwukong: {{tokenSecret: {'s' * 32}}}\n", {})
     assert config.wukong.token_secrets == ("s" * 32,)
     assert any("tokenAuthOn is off" in each and "wukong.tokenSecret" in each for each in warnings)
+
+
+@pytest.mark.parametrize(
+    "secret",
+    [
+        P256.public_key().public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode(),
+        '{"kty": "oct", "k": "' + "a" * 64 + '"}',
+    ],
+    ids=["SSH", "JWK"],
+)
+def test_a_secret_that_would_fail_every_token_is_an_error(secret: str) -> None:
+    keys, (error,) = load_token_keys([secret], [])
+    assert not keys and "must not be a JWK or an SSH key" in error and secret not in error

@@ -6,7 +6,6 @@ entries are only complete up to `began_ms`. So a replay covers the times from th
 `began_ms`.
 """
 
-import os
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property, reduce
@@ -18,6 +17,7 @@ from wukong.backup.identity import Identity, read_epoch, read_identity
 from wukong.backup.manifest import Backup, Fork, SlotSource
 from wukong.backup.sides import Side, divide_into_sides, read_mark
 from wukong.errors import DataError
+from wukong.util import paths
 
 RETIRED: Final = "retired"
 """A file in a branch's newest backup. So a branch that goes on is no longer retired."""
@@ -60,7 +60,7 @@ class Branch:
         self.rollback = max(each.manifest.rollback for each in backups)
         self.epoch = max(each.manifest.epoch for each in backups)
         """Empty if all backups are from before version 0.7."""
-        self.is_retired = os.path.exists(self.newest.path / RETIRED)
+        self.is_retired = paths.exists(self.newest.path / RETIRED)
         self.damage = Damage()
         self._ranks = {each.manifest.id: rank for rank, each in enumerate(self.backups)}
         self._dates = correct_dates([each.manifest for each in self.backups])

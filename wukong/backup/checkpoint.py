@@ -19,6 +19,7 @@ from wukong.backup.framing import END_FRAME, Pair, content_bytes
 from wukong.limits import MIB
 from wukong.node.disk_monitor import DiskMonitor
 from wukong.store.rocks import REPAIR_ADVICE, RocksStore
+from wukong.util import paths
 from wukong.util.installation import is_package_replaced
 from wukong.util.process import available_memory_bytes, start_module
 
@@ -130,7 +131,7 @@ class Checkpoints:
         return (
             stats["sst_bytes"] + stats["memtable_bytes"] >= CHILD_FROM_BYTES
             and not 0 < available_memory_bytes() < _CHILD_FROM_MEMORY_BYTES
-            and len(list(folder.glob("*.sst"))) <= _FILES_LIMIT_COUNT
+            and len(paths.list_dir(folder, "*.sst")) <= _FILES_LIMIT_COUNT
             and self._store.manifest_bytes() <= _MANIFEST_LIMIT_BYTES
         )
 

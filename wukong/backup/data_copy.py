@@ -23,6 +23,7 @@ from wukong.store.generations import META_PREFIX, current_prefixes
 from wukong.store.overlay import prefix_end
 from wukong.store.own_files import SEARCH_FOLDER
 from wukong.store.rocks import REPAIR_ADVICE, open_read_only
+from wukong.util import paths
 from wukong.util.process import fsync_directory, sync_file
 
 _COPIED_NAME: Final = re.compile(rf"({STORE_FOLDER}|{SEARCH_FOLDER})/\.?\w[\w.-]{{0,100}}", re.ASCII)
@@ -76,7 +77,7 @@ def filling(directory: Path) -> Iterator[None]:
 
 
 def _check_empty(directory: Path) -> None:
-    names = set(os.listdir(directory)) - {"lock", LOST_AND_FOUND} if directory.exists() else set()
+    names = set(os.listdir(directory)) - {"lock", LOST_AND_FOUND} if paths.exists(directory) else set()
     if UNFINISHED_COPY_FILE in names:
         names -= {UNFINISHED_COPY_FILE, *_OWN_NAMES}
     if names:
@@ -88,7 +89,7 @@ def _check_empty(directory: Path) -> None:
 
 def _delete_copy(directory: Path) -> None:
     for path in (directory / name for name in _OWN_NAMES):
-        if path.is_dir():
+        if paths.is_dir(path):
             shutil.rmtree(path)
         path.unlink(missing_ok=True)
     fsync_directory(directory)
@@ -125,7 +126,7 @@ def check_rows(directory: Path, backup: BackupStart, progress: Callable[[int], N
 
 def complete(directory: Path, node_id: int, start: CopyStart) -> None:
     """Sync the copied files, and add a log that continues them and node.json. Blocks. Raises OSError."""
-    for folder in filter(Path.exists, (directory / STORE_FOLDER, directory / SEARCH_FOLDER)):
+    for folder in filter(paths.exists, (directory / STORE_FOLDER, directory / SEARCH_FOLDER)):
         for path in folder.iterdir():
             with path.open("rb") as file:
                 sync_file(file.fileno())

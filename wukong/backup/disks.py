@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from itertools import combinations
 from pathlib import Path
 
+from wukong.backup.access import LOST_AND_FOUND
 from wukong.backup.continuity import Log, continues
 from wukong.backup.manifest import Mark
 from wukong.channel.cluster.nodes import node_table
@@ -21,6 +22,7 @@ from wukong.store.datadir import DataDirInfo, check_log_exists, prevent_server_s
 from wukong.store.generations import current_prefixes
 from wukong.store.overlay import Overlay
 from wukong.store.rocks import REPAIR_ADVICE, RocksStore, open_read_only
+from wukong.util import paths
 
 
 @dataclass(frozen=True)
@@ -149,17 +151,18 @@ def _log_of(disk: Disk) -> Log:
 
 def _find_data_dir(folder: Path) -> Path:
     """Return `folder` if it is a node's data directory, else the only one inside it. Raises DataError."""
-    if (folder / "node.json").exists():
+    if paths.exists(folder / "node.json"):
         return folder
     try:
-        found = sorted(child for child in folder.iterdir() if (child / "node.json").exists())
+        children = [child for child in folder.iterdir() if child.name != LOST_AND_FOUND]
     except OSError as error:
         raise DataError(f"{folder}: {error.strerror}") from error
+    found = sorted(child for child in children if paths.exists(child / "node.json"))
     if len(found) == 1:
         return found[0]
     if found:
         raise DataError(f"{folder} holds several data directories. Specify one of them: {', '.join(map(str, found))}")
-    if (folder / "wal").exists():
+    if paths.exists(folder / "wal"):
         return folder  # `read_info` has the advice for a lost node.json
     raise DataError(
         f"{folder} is not a data directory: neither it nor a folder in it has a node.json. See `dataDir` in the "
@@ -182,7 +185,7 @@ def _lock_data_dir(folder: Path, stack: ExitStack) -> tuple[Path, DataDirInfo]:
 
 def _read_log(path: Path, info: DataDirInfo) -> DiskLog:
     check_log_exists(path, info)
-    if not any((path / "wal").glob("*.wal")):
+    if not paths.list_dir(path / "wal", "*.wal"):
         raise DataError(f"{path} holds no data yet, so there is nothing to back up. Check the path in --data")
     wal = Wal.inspect(path / "wal", node_id=info.node_id, group_count=info.slot_count)
     archive = ReadOnlyArchiveFiles(path / "archive", info.slot_count, info.disk)
@@ -192,7 +195,7 @@ def _read_log(path: Path, info: DataDirInfo) -> DiskLog:
 
 def open_database(log: DiskLog, stack: ExitStack) -> Disk:
     """Open the database that belongs to a log until the stack closes. Raises DataError or OSError."""
-    if not (path := log.path / "store").exists():
+    if not paths.exists(path := log.path / "store"):
         raise DataError(f"{path} is missing. {REPAIR_ADVICE}")
     store = stack.enter_context(open_read_only(path))
     return Disk(**vars(log), store=store, prefixes=current_prefixes(store, log.info.slot_count))

@@ -23,6 +23,7 @@ from wukong.backup.lineage import History, Lineage, has_replaced
 from wukong.backup.manifest import BACKUP_NAME, UNFINISHED, Backup, has_manifest
 from wukong.errors import DataError
 from wukong.limits import HOUR_MS
+from wukong.util import paths
 from wukong.util.process import fsync_directory
 
 # A backup in progress writes continuously.
@@ -45,7 +46,7 @@ class PrunePlan(NamedTuple):
 
     def execute(self) -> None:
         """Delete the files. Raises the errors of `delete_backups`."""
-        if any(os.path.exists(each.path / RETIRED) for each in self.obsolete):
+        if any(paths.exists(each.path / RETIRED) for each in self.obsolete):
             self._pass_on_retirement()
         # Each backup goes before its base, so that the remaining ones can be restored after an interruption.
         delete_backups([*self.unused_logs, *self.interrupted, *(each.path for each in reversed(self.obsolete))])
@@ -176,26 +177,26 @@ def _is_intact(branch: Branch, members: list[Backup], progress: ReadProgress) ->
 
 
 def _is_interrupted(folder: Path) -> bool:
-    if not BACKUP_NAME.match(folder.name) and not has_manifest(folder):
-        return False  # another program's folder
     times_s = []
     # The folder may be another user's, or its backup may have just finished.
     with suppress(OSError):
+        if not BACKUP_NAME.match(folder.name) and not has_manifest(folder):
+            return False  # another program's folder
         times_s.append(folder.stat().st_mtime)
         times_s += [each.lstat().st_mtime for each in folder.iterdir()]
     return bool(times_s) and (time.time() - max(times_s)) * 1000 > _INTERRUPTED_MS
 
 
-def delete_backups(paths: Sequence[Path]) -> None:
+def delete_backups(obsolete: Sequence[Path]) -> None:
     """Delete backup folders or single files in the given order. A partly deleted folder is marked as interrupted.
 
     A path that cannot be deleted does not keep the others, or the disk would fill up. Then raises the first failure, as
     DataError if permissions are the cause, or else as OSError."""
     failures: list[Exception] = []
-    for path in paths:
+    for path in obsolete:
         folder = path.parent
         try:
-            if path.is_symlink() or not path.is_dir():
+            if paths.is_symlink(path) or not paths.is_dir(path):
                 path.unlink(missing_ok=True)
                 continue
             if not path.name.endswith(UNFINISHED):

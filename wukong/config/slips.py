@@ -147,7 +147,8 @@ def _find_stray_hook_fields(
 
 
 def _has_plugins(config: Config) -> bool:
-    return bool(config.plugin.install or glob.glob("*.wkp", root_dir=config.plugins_dir))
+    programs = glob.glob("*.wkp", root_dir=config.plugins_dir)  # ignores errors: the plugin service logs them
+    return bool(config.plugin.install or programs)
 
 
 def _advise_rotation(key: Key, keys: Mapping[str, Key]) -> str:

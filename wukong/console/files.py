@@ -6,6 +6,7 @@ from pathlib import Path
 from aiohttp import web
 
 from wukong.errors import RequestRefused
+from wukong.util import paths
 
 _TYPES = {
     ".html": "text/html; charset=utf-8",
@@ -19,9 +20,9 @@ class StaticFiles:
     """Serves the files below a directory, and further single files by their names."""
 
     def __init__(self, directory: Path, *files: Path) -> None:
-        paths = {path.relative_to(directory).as_posix(): path for path in directory.rglob("*")}
-        paths |= {path.name: path for path in files}
-        self._bodies = {name: path.read_bytes() for name, path in paths.items() if path.suffix in _TYPES}
+        by_name = {path.relative_to(directory).as_posix(): path for path in paths.list_tree(directory)}
+        by_name |= {path.name: path for path in files}
+        self._bodies = {name: path.read_bytes() for name, path in by_name.items() if path.suffix in _TYPES}
         self._tags = {name: f'"{hashlib.sha256(body).hexdigest()}"' for name, body in self._bodies.items()}
 
     def respond(self, request: web.Request, name: str) -> web.Response:

@@ -21,6 +21,7 @@ from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.dispatch.session_registry import LocalSession
 from wukong.limits import DAY_MS, MIB, SECOND_MS
 from wukong.store.own_files import LOGIN_FILE
+from wukong.util import paths
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.process import sync_file_data
@@ -208,7 +209,7 @@ class LoginHistory(LoginRecorder):
 
     def _files(self) -> list[Path]:
         """List the files from the oldest to the newest. Each is named by the time of its creation."""
-        return sorted(each for each in self._directory.glob("*.jsonl") if LOGIN_FILE.fullmatch(each.name))
+        return [each for each in paths.list_dir(self._directory) if LOGIN_FILE.fullmatch(each.name)]
 
     # -- read on request --
 

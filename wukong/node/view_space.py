@@ -10,6 +10,7 @@ from pathlib import Path
 
 from wukong.node.disk_monitor import POLL_INTERVAL_S, DiskMonitor
 from wukong.store.rocks import RocksStore
+from wukong.util import paths
 
 
 class ViewSpace:
@@ -48,8 +49,8 @@ class ViewSpace:
         for name in self._store.unused_files() & self._files_at_start:
             with suppress(FileNotFoundError):
                 kept_bytes += Path(self._store.path, name).stat().st_size
-        for path in checkpoint.rglob("*") if checkpoint else ():
+        for path in paths.list_tree(checkpoint) if checkpoint else ():
             # A file that also has a name outside the checkpoint is still in use, or was counted above.
-            if path.is_file() and (status := path.stat()).st_nlink == 1:
+            if paths.is_file(path) and (status := path.stat()).st_nlink == 1:
                 kept_bytes += status.st_size
         return kept_bytes

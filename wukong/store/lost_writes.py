@@ -13,6 +13,8 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
+from wukong.util import paths
+
 # A log begins with the checksum, length and type of a record, followed by the sequence number of its first change.
 _LOG_START = struct.Struct("<4xHBQ")
 
@@ -21,7 +23,8 @@ def find_log_after_gap(directory: Path, last_sequence_without: Callable[[list[Pa
     """Return the write-ahead log of a closed database that RocksDB would replay although earlier writes are missing.
 
     last_sequence_without: returns the last sequence number that RocksDB recovers if some files are left out."""
-    logs = sorted((each for each in directory.glob("*.log") if each.stem.isdecimal()), key=lambda each: int(each.stem))
+    logs = [each for each in paths.list_dir(directory, "*.log") if each.stem.isdecimal()]
+    logs.sort(key=lambda each: int(each.stem))
     for position, log in enumerate(logs):
         with log.open("rb") as file:
             start = file.read(_LOG_START.size)

@@ -3,12 +3,13 @@
 A data directory may be a volume that is shared with such programs, so these folders are never deleted as a whole.
 """
 
-import os
 import re
 import shutil
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from wukong.util import paths
 
 SEARCH_FOLDER: Final = "search"
 INDEX_STATE_FILE: Final = "wukong.json"
@@ -23,7 +24,7 @@ _INDEX_FILE: Final = re.compile(
 
 def has_foreign_files(index_folder: Path) -> bool:
     """Whether a folder has something other than a search index of Wukong, or what is left of one. Raises OSError."""
-    names = set(os.listdir(index_folder)) if index_folder.is_dir() else set()
+    names = {each.name for each in paths.list_dir(index_folder)}
     if INDEX_STATE_FILE in names:
         return False
     if "meta.json" in names:

@@ -8,21 +8,21 @@ import os
 from pathlib import Path
 from typing import Final
 
+from wukong.util import paths
+
 # Directories of its message store and of its Raft log.
 _FOLDERS: Final = ("db/wukongimdb", "cluster/logdb")
 _IMPORT: Final = "`wukong import` copies that data while the old server runs (docs/migration.md)"
 
 
 def contains_wukongim_data(folder: Path) -> bool:
-    """Whether a directory contains data of WuKongIM v2.
-
-    False if this user may not read it; opening it reports that later."""
-    return any(os.path.isdir(folder / name) for name in _FOLDERS)
+    """Whether a directory contains data of WuKongIM v2."""
+    return any(os.path.isdir(folder / name) for name in _FOLDERS)  # ignores errors: it may be another user's folder
 
 
 def startup_refusal(data_dir: Path) -> str:
     """Return the error text that refuses a start in a data directory of WuKongIM v2; empty for any other."""
-    if os.path.exists(data_dir / "node.json") or not contains_wukongim_data(data_dir):
+    if paths.exists(data_dir / "node.json") or not contains_wukongim_data(data_dir):
         return ""
     # A path next to a mounted directory is lost with the container.
     parent = data_dir.absolute() if data_dir.is_mount() else data_dir.absolute().parent

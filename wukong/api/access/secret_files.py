@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from wukong.errors import DataError
+from wukong.util import paths
 from wukong.util.process import sync_file
 
 OPERATOR_TOKEN_FILE: Final = "operator.token"
@@ -29,7 +30,7 @@ def load_or_create_secret(path: Path, *, accept_readable: bool = False) -> str:
     A secret that other users could have read is replaced, unless accept_readable is set: then only its permissions are
     corrected. Raises OSError, DataError.
     """
-    if path.is_dir():
+    if paths.is_dir(path):
         # Container engines create a directory if a file to mount does not exist.
         raise DataError(f"{path} must be a file, but is a directory; remove it so that the node can create the file")
     if existing := _read(path, accept_readable):

@@ -25,6 +25,7 @@ from wukong.raft.log import Snapshot
 from wukong.search.index_files import link_index
 from wukong.store.datadir import STORE_FOLDER, Formation
 from wukong.store.own_files import SEARCH_FOLDER
+from wukong.util import paths
 
 
 class CopyBeginBody(msgspec.Struct):
@@ -77,7 +78,7 @@ class DataCopyRoutes:
         refuse_if(not 0 <= body.offset < 1 << 62, "offset must be from 0 to the size of the file")
         checkpoint = self._backups.find_checkpoint(body.id)
         path = checkpoint.path / body.name.removeprefix(f"{STORE_FOLDER}/")
-        is_listed = is_copied_name(body.name) and await asyncio.to_thread(path.is_file)
+        is_listed = is_copied_name(body.name) and await asyncio.to_thread(paths.is_file, path)
         refuse_if(not is_listed, "name must be one of the files that /backup/data/begin has listed")
         frames = self._read_frames(body, checkpoint, path)
         return await stream_frames(request, self._backups.file(body.id, body.name, body.offset, frames))
@@ -98,8 +99,8 @@ def _list_files(checkpoint: Path) -> dict[str, int]:
     return {
         f"{name}/{path.name}": path.stat().st_size
         for name, folder in folders.items()
-        for path in sorted(folder.glob("*"))
-        if path.is_file()
+        for path in paths.list_dir(folder)
+        if paths.is_file(path)
     }
 
 

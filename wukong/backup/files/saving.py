@@ -24,6 +24,7 @@ from wukong.backup.room import server_room_bytes
 from wukong.files.store import CHUNK_BYTES, object_name
 from wukong.limits import MIB
 from wukong.store.disk_usage import read_disk_usage
+from wukong.util import paths
 from wukong.util.metrics import format_bytes
 from wukong.util.process import fsync_directory, sync_file
 
@@ -246,7 +247,7 @@ class FileSaver:
             digest = writer.finish()
         finally:
             writer.abort()
-        if (copies := self.folder / FILES_FOLDER).exists():
+        if paths.exists(copies := self.folder / FILES_FOLDER):
             for folder in (*copies.iterdir(), copies):
                 fsync_directory(folder)
         return digest

@@ -107,7 +107,7 @@ class BackupCommands(Group):
         from difflib import get_close_matches
 
         word = words[0].lower()
-        if not word.replace("-", "").isalpha() or os.path.isdir(words[0]):
+        if not word.replace("-", "").isalpha() or os.path.isdir(words[0]):  # ignores errors: only a guess
             return False
         is_similar = get_close_matches(word, [*self.commands, "status"], cutoff=_SIMILARITY)
         return len(words) > 1 or word in _GUESSED_COMMANDS or bool(is_similar)

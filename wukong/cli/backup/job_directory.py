@@ -17,6 +17,7 @@ from wukong.backup.access import can_access, describe_access_fix, find_unreadabl
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import UNFINISHED, Backup, backup_chain, list_backups
 from wukong.errors import DataError, WukongError
+from wukong.util import paths
 
 # Each file has the day on which its daily steps last succeeded. So the next run makes up for a failed or missed one.
 FULL_DAY_FILE: Final = ".last-full-day"
@@ -82,7 +83,7 @@ class JobDirectory:
             (self._path / COPY_DAY_FILE).touch()
 
     def has_made_copies(self) -> bool:
-        return os.path.isfile(self._path / COPY_DAY_FILE)
+        return _is_file(self._path / COPY_DAY_FILE)
 
     def forget_copies(self) -> None:
         if self.has_made_copies():
@@ -90,7 +91,7 @@ class JobDirectory:
 
     def _is_usable(self, name: str) -> bool:
         path = self._path / name
-        return not os.path.lexists(path) or (os.path.isfile(path) and can_access(path, os.R_OK | os.W_OK))
+        return not paths.exists(path, follow_symlinks=False) or (_is_file(path) and can_access(path, os.R_OK | os.W_OK))
 
     def check_files(self, lineage: Lineage, taken: Backup | None) -> None:
         """Raise DataError, with the commands that fix it, if files hinder the job or would hinder a restore."""
@@ -98,7 +99,7 @@ class JobDirectory:
         chain = {each.path.name for each in backup_chain(taken)} if taken else set()
         # Another user may be writing an unfinished backup right now. Pruning reports one that stays.
         unreadable = [each for each in find_unreadable(self._path, chain) if not each.name.endswith(UNFINISHED)]
-        denied = sorted({*unreadable, *filter(os.path.isfile, unusable)})
+        denied = sorted({*unreadable, *filter(_is_file, unusable)})
         newest = max(lineage.newest_first(), key=lambda each: each.manifest.at_ms, default=None)
         misleading = [self._path / name for name in lineage.unreadable_after(newest)] if taken else []
         aside = _quote(self._path / "other")
@@ -123,13 +124,17 @@ class JobDirectory:
             raise error
 
 
-def _name_paths(paths: list[Path]) -> str:
-    others = paths[_NAMED_PATHS_COUNT:]
-    return ", ".join(map(str, paths[:_NAMED_PATHS_COUNT])) + (f" and {len(others):,} more" if others else "")
+def _name_paths(files: list[Path]) -> str:
+    others = files[_NAMED_PATHS_COUNT:]
+    return ", ".join(map(str, files[:_NAMED_PATHS_COUNT])) + (f" and {len(others):,} more" if others else "")
 
 
 def _format_day(time: datetime) -> str:
     return f"{time - _DAY_BEGINS:%Y-%m-%d}"
+
+
+def _is_file(path: Path) -> bool:
+    return os.path.isfile(path)  # ignores errors: `check_files` reports a link that leads to no file
 
 
 def _quote(path: Path) -> str:

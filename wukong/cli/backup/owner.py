@@ -11,6 +11,7 @@ import typer
 
 from wukong.backup.access import can_access, find_unreadable
 from wukong.cli.common.output import warn
+from wukong.util import paths
 
 
 def switch_to_owner(directory: Path, needed: Iterable[str] = ()) -> None:
@@ -18,7 +19,7 @@ def switch_to_owner(directory: Path, needed: Iterable[str] = ()) -> None:
 
     It stays root's if the owner cannot read the earlier backups, this program, or one of the needed paths. That is so
     on a machine where root has always run the job."""
-    if os.geteuid() or not os.path.isdir(directory) or not (status := directory.stat()).st_uid:
+    if os.geteuid() or not paths.is_dir(directory) or not (status := directory.stat()).st_uid:
         return
     try:
         user = pwd.getpwuid(status.st_uid)
@@ -26,7 +27,7 @@ def switch_to_owner(directory: Path, needed: Iterable[str] = ()) -> None:
     except KeyError:
         group, groups, home = status.st_gid, [], ""
     # Modules are imported on demand, also those of Python and of other packages.
-    paths = [__file__, os.__file__, typer.__file__, *filter(os.path.exists, needed)]
+    required = [__file__, os.__file__, typer.__file__, *filter(paths.exists, needed)]
     root_group, root_groups = os.getegid(), os.getgroups()
     # Containers may forbid a change of the user.
     with suppress(OSError):
@@ -34,7 +35,7 @@ def switch_to_owner(directory: Path, needed: Iterable[str] = ()) -> None:
         try:
             os.setegid(group)
             os.seteuid(status.st_uid)
-            is_usable = all(map(can_access, paths)) and can_access(directory, os.W_OK)
+            is_usable = all(map(can_access, required)) and can_access(directory, os.W_OK)
             is_usable = is_usable and not find_unreadable(directory)
         finally:
             os.seteuid(0)

@@ -5,8 +5,6 @@ They contain live secrets, so they never go into the backup directory, which is 
 
 import os
 import tempfile
-from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +12,7 @@ from wukong.cli.backup.restic import Repository, Snapshot
 from wukong.cli.common.output import warn
 from wukong.config import load_config
 from wukong.errors import ConfigError, WukongError
+from wukong.util import paths
 
 CONFIG_VARIABLE: Final = "BACKUP_CONFIG"
 YAML_CONFIG: Final = "wk.yaml"
@@ -44,9 +43,10 @@ def save_settings(repository: Repository, config_file: Path, root: Path = Path("
         ) from None
     unreadable: list[OSError] = []
     files |= read_system_files(root, unreadable)
+    plugins = _list_plugins(config_file, unreadable)
     for each in unreadable:
         warn(f"{each.filename} was not saved: {each.strerror}. Let the job's user read it, or keep a copy yourself")
-    lacking = [*(each.filename for each in unreadable), *_list_plugins(config_file)]
+    lacking = [*(each.filename for each in unreadable), *plugins]
     files[NOT_SAVED] = b"".join(os.fsencode(each) + b"\n" for each in lacking)
     # These are copies, because restic would save a symbolic link instead of its target.
     with tempfile.TemporaryDirectory(prefix="wukong-settings-") as folder:
@@ -60,8 +60,8 @@ def fetch_settings(repository: Repository, snapshot: Snapshot) -> dict[str, byte
     """Return the files of a snapshot of the settings, by their relative paths."""
     with tempfile.TemporaryDirectory(prefix="wukong-settings-") as folder:
         repository.fetch_all(snapshot, Path(folder))
-        paths = (each for each in Path(folder).rglob("*") if each.is_file() and not each.is_symlink())
-        return {str(each.relative_to(folder)): each.read_bytes() for each in paths}
+        files = (each for each in paths.list_tree(Path(folder)) if not paths.is_symlink(each) and paths.is_file(each))
+        return {str(each.relative_to(folder)): each.read_bytes() for each in files}
 
 
 def read_system_files(root: Path, errors: list[OSError]) -> dict[str, bytes]:
@@ -80,8 +80,12 @@ def read_system_files(root: Path, errors: list[OSError]) -> dict[str, bytes]:
     return files
 
 
-def _list_plugins(config_file: Path) -> Iterator[Path]:
-    # The file alone may be invalid, if the service has variables that complete it.
-    with suppress(ConfigError, OSError):
+def _list_plugins(config_file: Path, errors: list[OSError]) -> list[Path]:
+    try:
         config, _ = load_config(config_file, {}, local_defaults=False, reads_key_files=False)
-        yield from sorted(config.plugins_dir.glob("*.wkp"))
+        return paths.list_dir(config.plugins_dir, "*.wkp")
+    except ConfigError:
+        pass  # the file alone may be invalid, if the service has variables that complete it
+    except OSError as error:
+        errors.append(error)
+    return []

@@ -27,6 +27,7 @@ from wukong.client.admin import AdminClient
 from wukong.client.message import text_payload
 from wukong.constants import ChannelType
 from wukong.errors import WukongError
+from wukong.util import paths
 
 PAYLOAD_BYTES: Final = 256
 START_TIMEOUT_S: Final = 60.0
@@ -88,7 +89,7 @@ class MachineBenchmark:
         return await asyncio.to_thread(ask, layout.HOST, self._node.port("API"))
 
     def _stored_bytes(self) -> int:
-        files = (path for path in (self._directory / "data" / "store").rglob("*") if path.is_file())
+        files = filter(paths.is_file, paths.list_tree(self._directory / "data" / "store"))
         return sum(path.stat().st_size for path in files)
 
     async def measure(self) -> Metrics:

@@ -25,6 +25,7 @@ from wukong.errors import DataError, ProtocolError
 from wukong.search.index_files import is_index_intact
 from wukong.store.disk_usage import read_disk_usage
 from wukong.store.own_files import SEARCH_FOLDER
+from wukong.util import paths
 from wukong.util.metrics import format_bytes
 
 _WITHOUT_COPY: Final = "or start the new node with an empty data directory"
@@ -135,7 +136,7 @@ def _check_copy(start: CopyStart, directory: Path, update: ProgressCallback) -> 
     rows_count = data_copy.check_rows(
         directory, start.backup, lambda slot: update(f"checking slot {slot + 1} of {slot_count}", slot, slot_count)
     )
-    if index.exists():
+    if paths.exists(index):
         update("checking the search index")
         if not is_index_intact(index):
             shutil.rmtree(index)
@@ -143,4 +144,4 @@ def _check_copy(start: CopyStart, directory: Path, update: ProgressCallback) -> 
                 f"the search index of node {start.backup.node} is damaged, so the new node will build one. Also "
                 f"stop node {start.backup.node}, delete the folder {SEARCH_FOLDER} in its data directory, and start it"
             )
-    return rows_count, index.exists()
+    return rows_count, paths.exists(index)

@@ -7,6 +7,7 @@ from urllib.parse import urlsplit
 import typer
 
 from wukong.constants import ChannelType
+from wukong.util import paths
 from wukong.util.printable import describe_stray_characters, printable
 
 DEFAULT_API: Final = "http://127.0.0.1:5001"
@@ -72,9 +73,12 @@ def path(text: str) -> Path:
 
 
 def file(text: str) -> Path:
-    """Parse an option that names an existing file. Raises BadParameter if the file is missing."""
-    if not (found := path(text)).exists():
-        raise typer.BadParameter(f"{printable(text)} does not exist")
+    """Parse an option that names an existing file. Raises BadParameter if the file is missing or unreachable."""
+    try:
+        if not paths.exists(found := path(text)):
+            raise typer.BadParameter(f"{printable(text)} does not exist")
+    except OSError as error:
+        raise typer.BadParameter(f"{printable(text)} cannot be read: {error.strerror}") from None
     return found
 
 

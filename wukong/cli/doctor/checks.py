@@ -28,6 +28,7 @@ from wukong.cluster.links.addresses import split_address
 from wukong.cluster.probe import query_peers
 from wukong.config import Config
 from wukong.store.datadir import running_server_pid
+from wukong.util import paths
 from wukong.util.process import available_cpus, available_memory_bytes
 
 
@@ -60,7 +61,7 @@ async def run_checks(
     pid, identity, node = 0, datadir.Identity(), 0
     if config is not None and (blocked := datadir.check_parents(config.data_dir)):
         config, results = None, results + blocked
-    elif config is not None and config_path is None and urls and not config.data_dir.exists():
+    elif config is not None and config_path is None and urls and not paths.exists(config.data_dir):
         # The command runs on a machine without a node, to check a cluster.
         config, results = (
             None,

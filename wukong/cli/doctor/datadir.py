@@ -17,6 +17,7 @@ from wukong.errors import DataError
 from wukong.raft.wal import Wal
 from wukong.store.datadir import Formation, check_second_cluster, read_own_info
 from wukong.store.rocks import open_read_only
+from wukong.util import paths
 
 PERMISSIONS: Final = "permissions"
 DATA: Final = "data"
@@ -48,17 +49,22 @@ class Identity(NamedTuple):
 
 def check_parents(directory: Path) -> list[CheckResult]:
     """Check that this user can enter all parents of the data directory, without which its data cannot be checked."""
-    for parent in reversed(directory.absolute().parents):
-        if parent.is_dir() and not os.access(parent, os.X_OK):
-            text = f"{user_name(os.geteuid())} has no permission to enter {parent}, which contains {directory}"
-            return [CheckResult(PERMISSIONS, ERROR, text, "run this command as the server's user")]
+    try:
+        for parent in reversed(directory.absolute().parents):
+            if paths.is_dir(parent) and not os.access(parent, os.X_OK):
+                text = f"{user_name(os.geteuid())} has no permission to enter {parent}, which contains {directory}"
+                return [CheckResult(PERMISSIONS, ERROR, text, "run this command as the server's user")]
+        paths.exists(directory)
+    except OSError as error:
+        text = f"{error.filename} cannot be reached: {error.strerror}"
+        return [CheckResult(PERMISSIONS, ERROR, text, "check its links and its disk, as the server's user")]
     return []
 
 
 def check_permissions(directory: Path) -> list[CheckResult]:
     """Check owners and permissions in the data directory, or that this user can create it if it is missing."""
     user = user_name(os.geteuid())
-    if not directory.exists():
+    if not paths.exists(directory):
         parent = nearest_existing(directory)
         if os.access(parent, os.W_OK | os.X_OK):
             return [CheckResult(PERMISSIONS, OK, f"{directory} does not exist yet; the first start creates it")]
@@ -74,7 +80,8 @@ def check_permissions(directory: Path) -> list[CheckResult]:
 
 
 def _entries(directory: Path) -> Iterator[FileEntry]:
-    for path in (directory, *islice(directory.rglob("*"), ENTRIES_LIMIT)):
+    below = directory.rglob("*")  # ignores errors: the entry of an unreadable folder shows its owner and mode
+    for path in (directory, *islice(below, ENTRIES_LIMIT)):
         try:
             # The directory itself may be a symbolic link, for example to another disk.
             status = path.stat() if path == directory else path.lstat()
@@ -120,10 +127,10 @@ def _as_owner(directory: Path) -> str:
     return f"run the server as the owner of {directory}, or change the owner: chown -R USER {directory}"
 
 
-def _named(paths: Sequence[Path]) -> str:
+def _named(files: Sequence[Path]) -> str:
     """Format the first few file names for a message: `a, b, c and 5 more`."""
-    listed = ", ".join(path.name for path in paths[:NAMED])
-    return listed if len(paths) <= NAMED else f"{listed} and {len(paths) - NAMED:,} more"
+    listed = ", ".join(path.name for path in files[:NAMED])
+    return listed if len(files) <= NAMED else f"{listed} and {len(files) - NAMED:,} more"
 
 
 def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
@@ -147,7 +154,7 @@ def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
             )
             return identity, [*results, CheckResult(DATA, NOTE, text)]
         results = _check_database(directory / "store") or results
-        if not any(wal.glob("*.wal")):
+        if not paths.list_dir(wal, "*.wal"):
             return identity, [*results, CheckResult(LOG, OK, "no log yet")]
         log = Wal.inspect(wal, node_id=node, group_count=slots)
     except DataError as error:
@@ -168,7 +175,7 @@ def _check_database(path: Path) -> list[CheckResult]:
     """Report a stopped server's database that cannot be opened. Its rows are not read."""
     try:
         # A first start that was interrupted may have left no database.
-        if (path / "CURRENT").exists() or any(path.glob("*.sst")):
+        if paths.exists(path / "CURRENT") or paths.list_dir(path, "*.sst"):
             with open_read_only(path):
                 pass
     except DataError as error:

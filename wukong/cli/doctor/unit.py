@@ -12,6 +12,7 @@ from typing import Final
 
 from wukong.cli.doctor.check_result import ERROR, OK, CheckResult, not_checked
 from wukong.config import Config
+from wukong.util import paths
 
 CHECK: Final = "service"
 UNITS_DIRECTORY: Final = Path("/etc/systemd/system")
@@ -36,15 +37,19 @@ Settings = dict[str, list[str]]
 
 def check_units(config_path: Path, config: Config) -> list[CheckResult]:
     """Check each service that starts a server with this configuration file."""
+    try:
+        units = paths.list_dir(UNITS_DIRECTORY, "wukong*.service")
+    except OSError as error:
+        return [not_checked(CHECK, f"{UNITS_DIRECTORY} cannot be read: {error.strerror}")]
     results = []
-    for unit in sorted(UNITS_DIRECTORY.glob("wukong*.service")):
+    for unit in units:
         try:
             settings = _read_settings(unit)
         except (OSError, ValueError) as error:
             results.append(not_checked(CHECK, f"{unit} cannot be read: {error}"))
             continue
-        paths = (Path(word.removeprefix("--config=")).resolve() for word in settings["ExecStart"])
-        if "serve" in settings["ExecStart"] and config_path.resolve() in paths:
+        named = (Path(word.removeprefix("--config=")).resolve() for word in settings["ExecStart"])
+        if "serve" in settings["ExecStart"] and config_path.resolve() in named:
             faults = list(_find_faults(unit.name, settings, config))
             results += faults or [CheckResult(CHECK, OK, f"{unit.name} can write to the configured directories")]
     return results
@@ -53,7 +58,7 @@ def check_units(config_path: Path, config: Config) -> list[CheckResult]:
 def _read_settings(unit: Path) -> Settings:
     """Read a unit with its drop-ins, as `systemctl edit` writes them. An empty assignment resets a setting."""
     settings: Settings = defaultdict(list)
-    for path in (unit, *sorted(unit.with_name(f"{unit.name}.d").glob("*.conf"))):
+    for path in (unit, *paths.list_dir(unit.with_name(f"{unit.name}.d"), "*.conf")):
         for line in path.read_text(encoding="utf-8").replace("\\\n", " ").splitlines():
             name, _, value = (part.strip() for part in line.partition("="))
             if name in _SETTINGS:

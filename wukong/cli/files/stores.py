@@ -10,6 +10,7 @@ from wukong.config import Config, load_config
 from wukong.errors import ConfigError
 from wukong.files.opening import open_store
 from wukong.files.store import OWNER_NAME, FileStore
+from wukong.util import paths
 
 
 @asynccontextmanager
@@ -59,9 +60,10 @@ def _place(config: Config) -> PurePath:
 def _check_user(config: Config) -> None:
     """Raise ValueError unless this is the server's user. Only the writer of a file can read it, also of `owner`."""
     directory = config.wukong.files.dir.absolute()
-    known = (path for path in (config.data_dir / "lock", directory / OWNER_NAME, directory) if os.path.exists(path))
+    candidates = (config.data_dir / "lock", directory / OWNER_NAME, directory)
+    known = filter(os.path.exists, candidates)  # ignores errors: any one of them shows the server's user
     if (path := next(known, None)) is None:
-        if os.geteuid() == 0:
+        if not paths.exists(directory) and os.geteuid() == 0:
             raise ValueError(
                 f"{directory} does not exist; mount or create it for the server's user, and run this as that user"
             )

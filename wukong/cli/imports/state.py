@@ -20,6 +20,7 @@ from wukong.channel.messages.imports import DIGEST_BYTES, FIRST_DIGEST
 from wukong.channel.schema.ids import ChannelId, sorted_channel
 from wukong.cli.imports.old_server import CommandCursor, Conversation, Device
 from wukong.constants import AGENT, CMD_SUFFIX, PERSON
+from wukong.util import paths
 
 FILE = "import.db"
 # Channels or users per query.
@@ -417,7 +418,7 @@ class ImportState:
 
 def read_started_logs(directory: Path) -> list[ChannelId]:
     """Return the channels and command logs that earlier runs have started to copy, without starting another pass."""
-    if not (directory / FILE).exists():
+    if not paths.exists(directory / FILE):
         return []
     try:
         with closing(sqlite3.connect(directory / FILE, timeout=1.0)) as db:
