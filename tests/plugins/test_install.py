@@ -3,6 +3,7 @@
 import hashlib
 import logging
 import os
+import ssl
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -10,8 +11,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
 
+from tests.support.certificates import write_signed_certificate
 from wukong.plugins import install as module
 from wukong.plugins.install import install_plugins
+from wukong.tls import client_context
 
 PROGRAM = b"#!/bin/sh\n" * 1000
 HASH = "#sha256=" + hashlib.sha256(PROGRAM).hexdigest()
@@ -74,3 +77,26 @@ async def test_a_failed_download_is_logged_without_the_secrets_in_its_url(
     with caplog.at_level(logging.ERROR):
         await install_plugins(tmp_path, (form.replace("HOST", url.removeprefix("http://")) + HASH,))
     assert "could not install" in caplog.text and "HIDDEN" not in caplog.text
+
+
+async def test_a_plugin_is_downloaded_from_a_server_with_a_private_authority(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    """The authority's certificate has no key usage, as `openssl req -x509` makes it."""
+    authority, certificate, key = write_signed_certificate(tmp_path)
+    monkeypatch.setenv("SSL_CERT_FILE", str(authority))
+    client_context.cache_clear()
+    request.addfinalizer(client_context.cache_clear)
+    tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    tls.load_cert_chain(certificate, key)
+
+    async def answer(request: web.Request) -> web.Response:
+        return web.Response(body=PROGRAM)
+
+    app = web.Application()
+    app.router.add_get("/a.wkp", answer)
+    server = TestServer(app)
+    await server.start_server(ssl=tls)
+    async with server:
+        await install_plugins(tmp_path / "plugins", (f"https://localhost:{server.port}/a.wkp{HASH}",))
+    assert (tmp_path / "plugins" / "a.wkp").read_bytes() == PROGRAM

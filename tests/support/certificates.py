@@ -1,4 +1,4 @@
-"""Self-signed TLS certificates."""
+"""TLS certificates: self-signed, or from a private authority."""
 
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -26,3 +26,21 @@ def write_certificate(directory: Path, name: str = "localhost", days: int = 29) 
     key_file.write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
     cert_file.write_bytes(certificate.public_bytes(Encoding.PEM))
     return cert_file, key_file
+
+
+def write_signed_certificate(directory: Path) -> tuple[Path, Path, Path]:
+    """Create a private authority without a key usage, and let it sign a certificate for localhost.
+
+    Returns the paths of the authority's certificate, of the signed certificate and of that one's key."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "authority")])
+    cert_file, key_file = write_certificate(directory)
+    own = x509.load_pem_x509_certificate(cert_file.read_bytes())
+    times = own.not_valid_before_utc, own.not_valid_after_utc
+    authority = x509.CertificateBuilder(name, name, key.public_key(), 1, *times)
+    authority = authority.add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+    signed = x509.CertificateBuilder(name, own.subject, own.public_key(), 2, *times, list(own.extensions))
+    authority_file = directory / "authority.pem"
+    authority_file.write_bytes(authority.sign(key, SHA256()).public_bytes(Encoding.PEM))
+    cert_file.write_bytes(signed.sign(key, SHA256()).public_bytes(Encoding.PEM))
+    return authority_file, cert_file, key_file

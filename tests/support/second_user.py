@@ -38,5 +38,18 @@ def public_folder(tmp_path: Path) -> Iterator[Path]:
         shutil.move(folder, tmp_path)
 
 
+@contextmanager
+def deny_access(path: Path) -> Iterator[None]:
+    """Take all permissions from a path in a `public_folder`. A process of root's acts as the second user meanwhile."""
+    mode, uid = path.stat().st_mode, os.geteuid()
+    path.chmod(0)
+    os.seteuid(uid or NOBODY)
+    try:
+        yield
+    finally:
+        os.seteuid(uid)
+        path.chmod(mode)
+
+
 def give_to(uid: int, *paths: Path) -> None:
     subprocess.run(["chown", "-R", f"{uid}:{uid}", *paths], check=True)

@@ -1,8 +1,8 @@
 """The data directories of stopped nodes, opened read-only: their logs, and how much of them is committed."""
 
 import zlib
-from collections.abc import Sequence
-from contextlib import ExitStack
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from itertools import combinations
 from pathlib import Path
@@ -12,7 +12,7 @@ from wukong.backup.continuity import Log, continues
 from wukong.backup.manifest import Mark
 from wukong.channel.cluster.nodes import node_table
 from wukong.channel.state import State
-from wukong.errors import DataError, LogDamaged
+from wukong.errors import DataError, LogDamaged, file_error_advice
 from wukong.node.archive.files import ReadOnlyArchiveFiles
 from wukong.node.node import APPLIED_KEY, read_applied
 from wukong.raft.log import FIRST_INDEX, Entry, GroupLog, Member, Snapshot
@@ -153,10 +153,7 @@ def _find_data_dir(folder: Path) -> Path:
     """Return `folder` if it is a node's data directory, else the only one inside it. Raises DataError."""
     if paths.exists(folder / "node.json"):
         return folder
-    try:
-        children = [child for child in folder.iterdir() if child.name != LOST_AND_FOUND]
-    except OSError as error:
-        raise DataError(f"{folder}: {error.strerror}") from error
+    children = (child for child in folder.iterdir() if child.name != LOST_AND_FOUND)
     found = sorted(child for child in children if paths.exists(child / "node.json"))
     if len(found) == 1:
         return found[0]
@@ -175,6 +172,19 @@ def open_log(folder: Path, stack: ExitStack) -> DiskLog:
     return _read_log(*_lock_data_dir(folder, stack))
 
 
+@contextmanager
+def _explaining_read_errors() -> Iterator[None]:
+    """Raise DataError for a path that cannot be read. Commands would take an OSError for one of the backup's disk."""
+    try:
+        yield
+    except OSError as error:
+        if error.filename is None:
+            raise
+        advice = file_error_advice(error.errno) or "check the path in --data"
+        raise DataError(f"{error.filename}: {error.strerror}; {advice}") from error
+
+
+@_explaining_read_errors()
 def _lock_data_dir(folder: Path, stack: ExitStack) -> tuple[Path, DataDirInfo]:
     path = _find_data_dir(folder)
     stack.enter_context(prevent_server_start(path))
@@ -183,6 +193,7 @@ def _lock_data_dir(folder: Path, stack: ExitStack) -> tuple[Path, DataDirInfo]:
     return path, info
 
 
+@_explaining_read_errors()
 def _read_log(path: Path, info: DataDirInfo) -> DiskLog:
     check_log_exists(path, info)
     if not paths.list_dir(path / "wal", "*.wal"):
@@ -193,6 +204,7 @@ def _read_log(path: Path, info: DataDirInfo) -> DiskLog:
     return DiskLog(path, info, wal.logs, wal.torn_bytes, archive)
 
 
+@_explaining_read_errors()
 def open_database(log: DiskLog, stack: ExitStack) -> Disk:
     """Open the database that belongs to a log until the stack closes. Raises DataError or OSError."""
     if not paths.exists(path := log.path / "store"):

@@ -1,11 +1,16 @@
 """Which faults a verification finds in a store, and which of them a repair removes."""
 
+import shutil
+from pathlib import Path
+
 import pytest
 
-from tests.cli.backup.file_site import Site, copy_of, replace_copy
+from tests.cli.backup.file_site import Site, copy_of, faults, replace_copy
 from tests.support.files import stored_files
-from wukong.backup.files.saved import FILE_LIST
+from tests.support.second_user import deny_access, public_folder
+from wukong.backup.files.saved import FILE_LIST, FILES_FOLDER
 from wukong.backup.lineage import Lineage
+from wukong.backup.manifest import read_backup
 from wukong.backup.prune import plan_pruning
 from wukong.channel.commands import DeleteFile
 from wukong.cli.files import transfers
@@ -125,3 +130,15 @@ async def test_pruning_keeps_the_last_copy_of_a_file_until_the_next_full_backup(
     assert plan_pruning(Lineage(site.directory), 1).kept == [latest]
     await site.back_up(files=False)
     assert "leaves no backup of those files" in plan_pruning(Lineage(site.directory), 1).unreadable[-1]
+
+
+async def test_copies_that_this_user_may_not_read_are_not_called_missing(site: Site, tmp_path: Path) -> None:
+    await site.upload(b"saved")
+    saved = await site.back_up()
+    with public_folder(tmp_path) as folder:
+        backup = read_backup(shutil.copytree(saved.path, folder / "backup"))
+        for path in folder.rglob("*"):
+            path.chmod(0o755)
+        with deny_access(backup.path / FILES_FOLDER):
+            (problem,) = faults(backup)
+    assert problem.startswith(f"{backup.path / FILES_FOLDER}/") and "Permission denied" in problem
