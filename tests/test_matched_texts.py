@@ -16,17 +16,7 @@ API_ERROR_SOURCES = ("api/**/*.py", "channel/loads.py", "dispatch/calls.py", "er
 PHRASES = {
     # The JavaScript SDK
     "grants can have": ["api/user_calls/calls.py"],
-    "cluster upgrade": [
-        "api/chats/actor.py",
-        "api/chats/requests.py",
-        "api/data/slots.py",
-        "api/data/slots.py",
-        "api/files/access.py",
-        "api/files/ownership.py",
-        "api/monitoring/health_rules.py",
-        "api/users/send_bans.py",
-        "channel/loads.py",
-    ],
+    "cluster upgrade": ["api/data/slots.py"],
     # Clients that follow docs/calls.md
     "another request has changed the same thing": ["errors.py"],
     # Commands
@@ -39,7 +29,6 @@ PHRASES = {
     "-token": [],
     # Nodes
     "the node is starting": ["cluster/health.py"],
-    "the other node does not know this": ["api/data/node_rpc.py"],
     "illegal base64": ["api/http/body.py", "api/messages/messages.py", "api/v2_console/stored_data.py"],
     # The console, in the stored login history
     "not the token that was set last for device_flag ": ["dispatch/sessions.py"],

@@ -64,18 +64,6 @@ async def test_a_bot_answers_in_a_chat_of_two_and_in_a_group() -> None:
     assert first["message_idstr"] == str(first["message_id"]) and first["timestamp"] > 0
 
 
-async def test_an_answer_with_too_many_mentions_is_dropped_with_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    async def mention_many(request: web.Request, question: dict[str, Any]) -> Answer:
-        return {"payload": {"type": 1, "mention": {"uids": [str(number) for number in range(100)]}}}
-
-    uid = "u" * 30_000
-    async with bot_environment(FakeProgram(mention_many), settings=Settings(format=7)) as env:
-        await env.say(ChannelId(PERSON, person_id(uid, "helper")), "hi", uid)
-        await until(lambda: env.bots.counts == {"failed": 1})
-        await env.until_no_questions()
-    assert "too many mentions" in caplog.text
-
-
 async def test_questions_are_signed_as_webhooks_are() -> None:
     async with bot_environment(program := FakeProgram(echo)) as env:
         await env.say(CHAT, "hi")

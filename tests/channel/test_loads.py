@@ -8,10 +8,9 @@ import pytest
 
 from tests.api.calls import Api
 from tests.channel.slot import Slot
-from tests.dispatch.environment import SessionStack
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import NODE_ID, Stack
-from tests.support.waiting import run_pending, until
+from tests.support.waiting import until
 from wukong.channel import loads
 from wukong.channel.commands import (
     CONVERSATION_OP_CLEAR,
@@ -22,7 +21,6 @@ from wukong.channel.commands import (
     OpenSession,
     Pack,
     PutChannel,
-    RestoreMessages,
     SendMessage,
     UpdateConversation,
     decode_entry,
@@ -30,16 +28,13 @@ from wukong.channel.commands import (
 )
 from wukong.channel.messages.messages import last_seq
 from wukong.channel.rule_table import bound_of
-from wukong.channel.schema.effects import Message
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
-from wukong.channel.schema.rows import Settings, encode
+from wukong.channel.schema.rows import encode
 from wukong.constants import NO_PERSIST
 from wukong.errors import TooMuchToWrite
 from wukong.limits import KIB, MAX_STRING_BYTES, MIB
-from wukong.protocol.packets import Send
-from wukong.protocol.reasons import ReasonCode
 from wukong.raft.statemachine import Committed
 
 GROUP, LONG = ChannelId(2, "g"), ChannelId(2, "g" * MAX_STRING_BYTES)
@@ -51,10 +46,6 @@ LARGE_JOINS = [PutChannel(LONG, add=UIDS[at : at + 25]) for at in range(0, 100, 
 
 def mentioning(count: int, channel: ChannelId = LONG) -> SendMessage:
     return SendMessage(channel, False, "alice", json.dumps({"mention": {"uids": UIDS[:count]}}).encode(), trusted=True)
-
-
-def in_base64(data: bytes) -> str:
-    return base64.b64encode(data).decode()
 
 
 class MeasuredStore(MemoryStore):
@@ -72,10 +63,9 @@ def commands_per_entry(stack: Stack, start: int) -> list[int]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("log_format", [7, NEWEST_FORMAT])
 @pytest.mark.parametrize(("mentions", "most"), [(0, 200), (100, 10)])
-async def test_a_burst_is_packed_by_the_rows_that_it_writes(log_format: int, mentions: int, most: int) -> None:
-    stack = await Stack(slot_count=1).start(Settings(format=log_format))
+async def test_a_burst_is_packed_by_the_rows_that_it_writes(mentions: int, most: int) -> None:
+    stack = await Stack(slot_count=1).start()
     start = len(stack.log.entries)
     for _ in range(200):
         stack.node.propose(0, mentioning(mentions, GROUP), None)
@@ -97,33 +87,6 @@ async def test_the_store_is_written_between_entries_that_write_much() -> None:
     stack.node.apply(Committed(0, 100 + at, 1, encode_entry([pack], NEWEST_FORMAT)) for at, pack in enumerate(packs))
     assert stack.node.states[0].is_member(channel_part(LONG), UIDS[-1])
     assert store.largest_bytes < 8 * MIB
-
-
-@pytest.mark.parametrize(("log_format", "reason"), [(5, 1), (6, 91), (7, 91), (8, 1), (NEWEST_FORMAT, 1)])
-async def test_a_client_is_told_of_too_many_mentions_and_stays_connected(log_format: int, reason: int) -> None:
-    stack = await SessionStack().start(Settings(format=log_format))
-    number = await stack.log_in("alice")
-    for seq, count in enumerate((100, 20), 1):
-        stack.sessions.send(number, Send(0, 0, seq, "", LONG.id, 1, payload=mentioning(count).payload))
-        await run_pending()
-    assert [ack.reason_code for ack in stack.gateway.acks] == [reason, ReasonCode.SUCCESS]
-
-
-async def test_the_api_names_too_many_mentions_as_the_cause() -> None:
-    stack = await Stack().start(Settings(format=7))
-    payload = in_base64(mentioning(100).payload)
-    async with Api(stack) as api:
-        sent = await api.post("/message/send", LONG_FIELDS | {"payload": "e30="})
-        edit = {"message_id": sent["data"]["message_idstr"], "expected_version": "0", "expected_content_epoch": "0"}
-        for path, body in (("/message/send", {}), ("/message/update", edit | {"request_id": "1"})):
-            answer = await api.call("POST", path, LONG_FIELDS | body | {"payload": payload})
-            assert answer.status == 400 and "too many mentions" in str(answer.body)
-        batch = await api.post(
-            "/message/sendbatch", {"from_uid": "a", "subscribers": ["b" * 30_000], "payload": payload}
-        )
-        assert "too many mentions" in batch["reason"][0]
-    with pytest.raises(TooMuchToWrite):
-        await stack.execute(LONG.id, RestoreMessages(LONG, [Message(1, 1, 0, 0, "a", "", 0, mentioning(100).payload)]))
 
 
 async def test_too_many_copies_for_bots_are_refused(stack: Stack, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -155,7 +118,7 @@ async def test_the_batches_of_the_api_shrink_with_the_length_of_ids() -> None:
 
 
 async def test_messages_with_long_topics_are_imported_in_several_commands(stack: Stack) -> None:
-    texts = {"topic": "t" * MAX_STRING_BYTES, "payload": in_base64(bytes(2 * KIB))}
+    texts = {"topic": "t" * MAX_STRING_BYTES, "payload": base64.b64encode(bytes(2 * KIB)).decode()}
     messages = [{"message_id": seq, "message_seq": seq, **texts} for seq in range(1, 41)]
     async with Api(stack) as api:
         await api.post("/import/messages", {"channel_id": "g", "channel_type": 2, "messages": messages})

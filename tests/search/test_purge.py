@@ -8,16 +8,12 @@ import pytest
 
 from tests.search.environment import SearchEnvironment
 from tests.search.test_indexer import GROUPS, env  # noqa: F401 - a fixture
-from tests.support.waiting import TIMEOUT_S, until
+from tests.support.waiting import TIMEOUT_S
 from wukong.channel.commands import EraseMessages, PutChannel, TrimMessages
-from wukong.channel.schema.formats import CHANGES_FORMAT
-from wukong.channel.schema.rows import Settings
 from wukong.search import indexer, purge
 from wukong.search.messages import DeleteMessages, RewriteRequest, SearchQuery
 from wukong.search.process_client import SearchProcess
-from wukong.store.own_files import INDEX_STATE_FILE
 from wukong.util import supervisor
-from wukong.util.tasks import cancel_and_wait
 
 pytestmark = pytest.mark.slow
 
@@ -176,23 +172,3 @@ async def test_the_index_is_deleted_if_no_search_process_starts(
         await site.feed.purge(TIMEOUT_S)
         assert not list(site.folder.iterdir())
     await check_purged(site)
-
-
-async def test_a_log_format_without_a_feed_of_changes_gets_a_new_index(tmp_path) -> None:
-    site = SearchEnvironment(tmp_path / "search")
-    await site.stack.start(Settings(format=CHANGES_FORMAT - 1))
-    try:
-        await site.stack.execute(GROUP.id, PutChannel(GROUP, None, ["u0"]))
-        for word in ("erased", "kept"):
-            await site.send(GROUP, "u0", f"noon {word}")
-        await site.until_found([(GROUP.id, 2), (GROUP.id, 1)], "noon")
-        await until(lambda: json.loads((site.folder / INDEX_STATE_FILE).read_text())["since"])
-        await site.commit()
-        async with site.outage():
-            await site.stack.execute(GROUP.id, EraseMessages(GROUP, False, "u0", [1]))
-        await site.feed.purge(TIMEOUT_S)
-        await site.until_found([(GROUP.id, 2)], "noon")
-        await site.commit()
-        assert site.words_on_disk(WORDS) == ["kept"]
-    finally:
-        await cancel_and_wait([site.life])

@@ -1,4 +1,4 @@
-"""msg.unread from format 14 on: outages of the backend, the stored state, and forgotten users."""
+"""msg.unread: outages of the backend, the stored state, and forgotten users."""
 
 import asyncio
 from collections import Counter

@@ -14,7 +14,6 @@ from tests.webhook.unread_site import DELAY_S, UNREAD, Site
 from wukong.channel.commands import OP_SET, AddUnreadEvents, AnswerQuestion, BindBot, PutChannel
 from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.unread_checks import due_checks
-from wukong.channel.schema.formats import NEWEST_FORMAT, UNREAD_FORMAT
 from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import MAX_STRING_BYTES
 from wukong.webhook.transport import Outcome
@@ -22,10 +21,10 @@ from wukong.webhook.transport import Outcome
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(params=[UNREAD_FORMAT, NEWEST_FORMAT], ids="format {}".format)
-async def site(make: Make, request: pytest.FixtureRequest) -> AsyncIterator[Site]:
-    site = Site(make, request.param)
-    await site.env.start(webhook_events=[UNREAD], format=request.param)
+@pytest.fixture
+async def site(make: Make) -> AsyncIterator[Site]:
+    site = Site(make)
+    await site.env.start(webhook_events=[UNREAD])
     async with site.api:
         yield site
 
@@ -233,21 +232,6 @@ async def test_a_streamed_answer_has_one_event_after_its_end_and_the_bot_has_non
     assert await site.events() == []
 
 
-@pytest.mark.parametrize("site", [UNREAD_FORMAT], indirect=True)
-async def test_in_format_13_one_failing_user_is_refused_alone_and_repeated_with_the_same_id(site: Site) -> None:
-    site.back_end.accepts = lambda event, data: data["uid"] != "b"
-    await site.say()
-    await site.pass_time()
-    while not (await site.api.get("/webhook/refused"))["refused"]:
-        await site.say(channel_id="d", channel_type=1)
-        await site.pass_time()
-    site.back_end.recover()
-    await site.api.post("/webhook/refused/repeat", {"all": True})
-    assert [each for each in await site.events() if each[0] != "d"] == [("b", 1), ("c", 1)]
-    ids = {(data["uid"], data["event_id"]) for _, data, _ in site.back_end.tries if data["uid"] != "d"}
-    assert len(ids) == len(dict(ids)) == len({event_id for _, event_id in ids}) == 2
-
-
 async def test_a_message_that_enters_a_period_while_it_is_checked_is_not_lost(site: Site) -> None:
     await site.say()
     (check,) = due_checks(site.state, 1 << 60, limit=1)
@@ -271,9 +255,8 @@ async def test_checks_end_without_events_once_the_event_is_off(site: Site) -> No
     assert not due_checks(site.state, 1 << 60, limit=1)
 
 
-@pytest.mark.parametrize("settings", [{"format": 12, "webhook_events": [UNREAD]}, {}])
-async def test_nothing_is_queued_before_the_upgrade_or_by_default(make: Make, settings: Any) -> None:
-    env = await make(FakeBackEnd()).start(**settings)
+async def test_nothing_is_queued_by_default(make: Make) -> None:
+    env = await make(FakeBackEnd()).start()
     await env.send()
     await run_pending()
     assert not any(state.slot_row.next_check_s for state in env.node.states)

@@ -29,7 +29,7 @@ from wukong.channel.permissions import SUCCESS
 from wukong.channel.schema.ids import shown_id
 from wukong.channel.schema.replies import EVENT_LATE
 from wukong.channel.schema.replies import Reply as LogReply
-from wukong.errors import TooMuchToWrite, Unavailable
+from wukong.errors import Unavailable
 from wukong.limits import KIB, MAX_BOT_TEXT_BYTES
 from wukong.node.node import Node
 from wukong.protocol.reasons import reason_text
@@ -77,14 +77,10 @@ class ReplyWriter:
 
     async def send_whole(self, payload: bytes) -> None:
         """Store a bot's whole answer as one message, which completes the stream if an earlier attempt began one."""
-        try:
-            if self._has_message():
-                await self._complete(payload, parse_text(payload))
-            else:
-                await self._answer(payload)
-        except TooMuchToWrite as refusal:
-            await self.abandon()
-            raise ReplyRefused(refusal.text) from None
+        if self._has_message():
+            await self._complete(payload, parse_text(payload))
+        else:
+            await self._answer(payload)
 
     def buffer(self, text: str) -> None:
         """Collect a chunk of a bot's streamed text in memory without showing it.

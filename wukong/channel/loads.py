@@ -4,21 +4,16 @@ from collections.abc import Callable
 from typing import Final
 
 from wukong.channel.commands import (
-    AnswerQuestion,
     CloseSession,
     Command,
-    EditMessage,
     Guarded,
     OpenSession,
-    RestoreMessages,
     SendMessage,
     UpdateConversation,
 )
-from wukong.channel.integrations.bot_queue import find_question
 from wukong.channel.messages.files.ids import FILE_MARKER
 from wukong.channel.messages.mentions import MENTION_FIELD
 from wukong.channel.messages.message_bounds import (
-    mention_index,
     message_insertion,
     message_removal,
     message_restoration,
@@ -30,9 +25,8 @@ from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
-from wukong.constants import NO_PERSIST
 from wukong.errors import TooMuchToWrite
-from wukong.limits import KIB, MAX_BOT_COPIES_BYTES, MAX_MENTION_INDEX_BYTES, MIB
+from wukong.limits import KIB, MAX_BOT_COPIES_BYTES, MIB
 
 ORDINARY: Final = Bound(48, 64 * KIB)
 """Commands within this bound have no load: limiting their number is enough."""
@@ -104,33 +98,11 @@ def _carried(message: Message) -> Bound:
 
 
 def refuse_if_oversized(state: State, command: Command) -> None:
-    """Raise TooMuchToWrite for a message that would be multiplied too much, and that cannot be divided."""
-    if not is_valid(command):
+    """Raise TooMuchToWrite for a message whose copies for bots would take too much space."""
+    if type(command) is not SendMessage or not is_valid(command):
         return
-    match command:
-        case Guarded():
-            refuse_if_oversized(state, command.command)
-        case SendMessage():
-            if (size := bot_questions_bound(state, command).size_bytes) > MAX_BOT_COPIES_BYTES:
-                raise TooMuchToWrite(
-                    f"the copies of this message for the channel's bots would take {size} bytes; the limit is "
-                    f"{MAX_BOT_COPIES_BYTES}. Send a smaller payload, or send the message without no_persist"
-                )
-            if not command.is_cmd and not command.flags & NO_PERSIST:
-                _check_mentions(state, command.channel, command.payload)
-        case EditMessage():
-            _check_mentions(state, command.channel, command.payload)
-        case RestoreMessages():
-            for message in command.messages:
-                _check_mentions(state, command.channel, message.payload)
-        case AnswerQuestion(payload=bytes(payload)) if question := find_question(state, command.uid, command.id):
-            _check_mentions(state, question.channel, payload)
-
-
-def _check_mentions(state: State, channel: ChannelId, payload: bytes) -> None:
-    if mention_index(state, channel, payload).size_bytes > MAX_MENTION_INDEX_BYTES:
+    if (size := bot_questions_bound(state, command).size_bytes) > MAX_BOT_COPIES_BYTES:
         raise TooMuchToWrite(
-            "the message contains too many mentions; mention fewer users, or run `wukong cluster upgrade` to lift "
-            "this limit, which is lower in channels with long ids",
-            is_of_mentions=True,
+            f"the copies of this message for the channel's bots would take {size} bytes; the limit is "
+            f"{MAX_BOT_COPIES_BYTES}. Send a smaller payload, or send the message without no_persist"
         )

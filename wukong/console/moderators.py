@@ -1,6 +1,6 @@
 """Access rules for moderators: accounts of `auth.moderators`, which may use only the console's page Moderation.
 
-A moderator has only a console session, never a JWT, so no other port and no node of an older version accepts them.
+A moderator has only a console session, never a JWT, so no other port accepts them.
 """
 
 from collections.abc import Callable

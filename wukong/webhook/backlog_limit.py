@@ -65,7 +65,7 @@ class BacklogLimit:
                 log.info("slot %d: dropped %d webhook events, because no back end is configured any more", slot, count)
 
     async def _drop_backlog(self) -> None:
-        # The setting is the share of one slot, because nodes of 0.2 apply it so.
+        # The stored setting is the share of one slot.
         limit_bytes = self._node.states[0].settings.webhook_backlog_bytes * self._node.slot_count
         if not 0 < limit_bytes < self._backlog_bytes():
             return

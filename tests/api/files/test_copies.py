@@ -10,7 +10,8 @@ from tests.api.calls import GROUP
 from tests.api.files.site import DATA, DAY_S, id_of, pieces_of, running_site
 from tests.support.waiting import until
 from wukong.api.files import inventory
-from wukong.channel.commands import RaiseContentEpoch
+from wukong.channel.commands import RaiseContentEpoch, RaiseFormat
+from wukong.channel.schema.formats import FILE_DIGEST_FORMAT, NEWEST_FORMAT
 from wukong.limits import MIB
 
 pytestmark = pytest.mark.slow
@@ -119,8 +120,9 @@ async def test_only_the_bytes_of_its_upload_replace_a_file(site):
 
 
 async def test_a_file_without_a_digest_is_replaced_only_if_it_is_missing_or_has_another_size(tmp_path):
-    async with running_site(tmp_path, log_format=12) as site:
+    async with running_site(tmp_path, log_format=FILE_DIGEST_FORMAT - 1) as site:
         url, _ = await site.send_file()
+        await site.stack.execute(0, RaiseFormat(NEWEST_FORMAT))
         assert await restore(site, url, OTHER) == (409, "file_present")
         path_of(site, url).write_bytes(b"short")
         assert (await restore(site, url), await site.download(url)) == ((200, ""), DATA)

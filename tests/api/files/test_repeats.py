@@ -11,7 +11,7 @@ from tests.api.calls import GROUP, send
 from tests.api.files.site import DATA, DAY_S, Site, id_of, payload_of, running_site
 from wukong.channel.commands import RaiseFormat, SendMessage
 from wukong.channel.messages.idempotency import replace_payload
-from wukong.channel.schema.formats import FILES_FORMAT, REPEATED_UPLOADS_FORMAT
+from wukong.channel.schema.formats import FILES_FORMAT, NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 
 pytestmark = pytest.mark.slow
@@ -66,10 +66,8 @@ async def test_a_message_that_a_hook_has_changed_is_recognised(site: Site) -> No
     assert (await send_numbered(site, await site.upload()))["message_seq"] == 1
 
 
-async def test_before_format_13_only_the_same_upload_is_a_repeat_and_stays_one_afterwards(tmp_path: Path) -> None:
+async def test_a_message_that_was_stored_before_format_13_is_recognized_as_a_repeat(tmp_path: Path) -> None:
     async with running_site(tmp_path, log_format=FILES_FORMAT) as site:
-        await send_numbered(site, await site.upload())
-        assert (await send_numbered(site, url := await site.upload()))["message_seq"] == 2
-        await site.stack.use_cases.slots.execute_in_slot(0, RaiseFormat(REPEATED_UPLOADS_FORMAT))
-        assert site.stack.node.state_of(LUNCH.id).settings.format == REPEATED_UPLOADS_FORMAT
-        assert (await send_numbered(site, url))["message_seq"] == 2
+        await send_numbered(site, url := await site.upload())
+        await site.stack.execute(0, RaiseFormat(NEWEST_FORMAT))
+        assert (await send_numbered(site, url))["message_seq"] == 1

@@ -17,9 +17,7 @@ from wukong.api.data import members
 from wukong.api.http.route import Operation
 from wukong.api.messages import extras, receipts
 from wukong.channel.commands import RestoreMessages, TrimMessages
-from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
-from wukong.channel.schema.rows import Settings
 from wukong.console import members as console_members
 from wukong.console.extras import ExtrasRoutes, MessageKey
 
@@ -87,10 +85,10 @@ class Server(Api):
         return found
 
 
-@pytest.fixture(params=range(7, NEWEST_FORMAT + 1))
-async def server(starts_server: None, request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Server]:
+@pytest.fixture
+async def server(starts_server: None, tmp_path: Path) -> AsyncIterator[Server]:
     search = SearchEnvironment(tmp_path)
-    await search.stack.start(Settings(format=request.param))
+    await search.stack.start()
     await search.until_complete()
     search.stack.use_cases.text_search._indexer = search.feed
     async with Server(search.stack) as api:
@@ -159,9 +157,8 @@ async def test_the_next_holder_of_a_uid_gets_no_earlier_stream_by_using_its_numb
         await server.post("/message/pin", message)
         assert await server.leaks(chat, message, USER_ROUTES) == set()
     await server.search.until_found([(channel.id, 3), (channel.id, 1)], SECRET)
-    if server.stack.use_cases.slots.settings.format >= 8:
-        event = {"event_id": "2", "event_type": "stream.close", "message_id": int(message["message_id"])}
-        await server.post("/message/event", {**chat, **event, "from_uid": UID, "client_msg_no": "stream"})
+    event = {"event_id": "2", "event_type": "stream.close", "message_id": int(message["message_id"])}
+    await server.post("/message/event", {**chat, **event, "from_uid": UID, "client_msg_no": "stream"})
     assert await server.leaks(chat, message, USER_ROUTES) == set()
     found = await server.post("/plugins/wk.plugin.search/usersearch", {"uid": UID, "payload": {"content": "new"}})
     assert "new" in str(found) and SECRET not in str(found)
@@ -229,7 +226,6 @@ async def test_a_request_passes_over_a_limited_number_of_former_members(
     assert ([each.uid for each in found], cursor) == (["a"], "gone250")
 
 
-@pytest.mark.parametrize("server", [NEWEST_FORMAT], indirect=True)
 @pytest.mark.parametrize(("name", "kind"), [("doctor", 1), ("team", 2)])
 async def test_no_route_gives_a_user_a_message_that_an_import_has_hidden(server: Server, name: str, kind: int) -> None:
     chat, channel = {"channel_id": name, "channel_type": kind}, stored_channel(name, kind, UID)

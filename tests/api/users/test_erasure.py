@@ -19,9 +19,7 @@ from wukong.channel.commands import CloseSession, EraseMessages, ForgetUser
 from wukong.channel.messages.deletion import files
 from wukong.channel.messages.messages import is_erased
 from wukong.channel.schema.effects import SessionEnded
-from wukong.channel.schema.formats import FILES_FORMAT, LIVE_ROOMS_FORMAT
 from wukong.channel.schema.ids import ChannelId, stored_channel
-from wukong.channel.schema.rows import Settings
 from wukong.channel.users import forgetting
 
 BACK_END = {"token": "of-a-back-end"}
@@ -71,10 +69,8 @@ def count_readable(stack: Stack, chats: list[ChannelId]) -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("log_format", [LIVE_ROOMS_FORMAT, FILES_FORMAT, None])
-async def test_one_request_erases_and_forgets_a_user_and_a_second_one_finds_nothing(log_format: int | None) -> None:
-    stack = await Stack().start(Settings(format=log_format)) if log_format else None
-    async with Api(stack) as api:
+async def test_one_request_erases_and_forgets_a_user_and_a_second_one_finds_nothing() -> None:
+    async with Api() as api:
         chats = await write_everywhere(api)
         assert await api.post("/user/erase", {"uid": UID}) == {"erased": len(chats), "cursor": "", "pending_nodes": []}
         assert count_readable(api.stack, chats) == 0
@@ -214,13 +210,3 @@ async def test_a_refused_request_erases_nothing(api: Api, body: dict, text: str)
     assert refusal.status == 400
     assert text in refusal.body["msg"]
     assert not any(map(is_erased, api.stack.messages(LUNCH)))
-
-
-@pytest.mark.slow
-async def test_a_cluster_that_cannot_forget_yet_erases_nothing() -> None:
-    async with Api(await Stack().start(Settings(format=LIVE_ROOMS_FORMAT - 1))) as api:
-        await create_group(api, "a", UID)
-        await send(api, from_uid=UID)
-        refusal = await api.call("POST", "/user/erase", {"uid": UID})
-        assert (refusal.status, count_readable(api.stack, [LUNCH])) == (503, 1)
-        assert "wukong cluster upgrade" in refusal.body["msg"]

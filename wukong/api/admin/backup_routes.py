@@ -30,9 +30,7 @@ class BeginBody(msgspec.Struct):
         list[tuple[int, int]], "[index, term] per slot of the backup that this one continues; empty: a full backup"
     ] = []
     cluster: Annotated[str, "The cluster's number in that backup"] = ""
-    full: Annotated[
-        bool, "true: the client will also read all rows, although there is a `base`; ignored before version 0.16"
-    ] = False
+    full: Annotated[bool, "true: the client will also read all rows, although there is a `base`"] = False
 
 
 class RowsBody(msgspec.Struct):

@@ -6,5 +6,5 @@ from wukong.channel.schema.ids import ChannelId
 
 
 async def start_erasure_deadline(slots: Slots, channel: ChannelId) -> None:
-    """Make all nodes purge the rows that were deleted in a channel's slot. It changes no row, in any log format."""
+    """Make all nodes purge the rows that were deleted in a channel's slot. It changes no row."""
     await slots.execute(channel.id, EraseMessages(channel, False, "", []))

@@ -26,7 +26,6 @@ class RunPosition(NamedTuple):
     """Start of the next page of those rows."""
 
     def __str__(self) -> str:
-        # Nodes of earlier versions read four parts.
         rows = f".{self.stage}.{self.row.hex()}" if self.stage else ""
         return f"{self.slot}.{self.start.hex()}.{int(self.is_cmd)}.{self.seq}{rows}"
 

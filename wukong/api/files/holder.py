@@ -239,7 +239,7 @@ class Holder:
             return
         answers = await nodes.call_all(_CALL, {}, Standing, _CALL_TIMEOUT_S)
         old_conflict = self.conflict
-        # A busy node keeps its last answer. A node that is down or has version 0.9 has none.
+        # A busy node keeps its last answer. A node that is down has none.
         self._other_nodes = {
             node: answer or self._other_nodes.get(node, Standing.ALONE)
             for node, answer in answers.items()

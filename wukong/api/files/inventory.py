@@ -30,7 +30,6 @@ class FileShape(msgspec.Struct):
     message_seq: Annotated[int, "The message that it belongs or belonged to; 0 if it was never sent"]
     size: Annotated[int, "In bytes"]
     type: Annotated[str, "The file's media type"]
-    # Not `sha256`: the backups of version 0.8 would take that for the checksum of a copy that they have.
     digest: Annotated[str, "The SHA-256 of the upload, in hex; empty if none was recorded, as before log format 13"]
 
 

@@ -76,7 +76,7 @@ class Call:
         """The reader of the chat that the call names. Raises RequestRefused if the user may not make the call there."""
         actor, channel = self.actor, fields.channel(self.uid, self.slots.settings)
         assert channel is not None
-        # Clients of version 0.4 get the history from before a deleted conversation.
+        # Without `hide_deleted`, a forwarded call gets the history from before a deleted conversation.
         if isinstance(fields, ReadFields) and not (actor.is_over_connection or fields.hide_deleted):
             actor = actor.with_whole_history()
         return await open_chat(self.slots, channel, actor, self.action, needs=needs)

@@ -26,7 +26,7 @@ async def conversations(call: Call, fields: ConversationsFields) -> list[Convers
     await call.check_user()
     versions, page = SyncVersions(await slots.read_all_before()), AnswerList[ConversationShape](limit, math.inf)
     channels = await newest_chats(slots, uid, CALLS, count=limit, seq_filter=lambda *_: 0)
-    # Clients of version 0.4 know the chat with the system account as the last one.
+    # This call lists the chat with the system account last.
     channels.sort(key=lambda channel: channel == stored_channel(slots.settings.system_uid, PERSON, uid))
     await slots.prefetch.newest_messages(uid, map(slots.chat_of, channels))
     for channel in channels:

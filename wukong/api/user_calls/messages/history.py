@@ -147,7 +147,7 @@ async def messages(call: Call, fields: MessagesFields) -> MessagesAnswer:
 async def pins(call: Call, fields: PinsFields) -> PinsAnswer:
     """A chat's pinned messages."""
     chat = await call.open_chat(fields)
-    # Clients of version 0.4 read only one page.
+    # Without `above`, a forwarded call gets all pins at once.
     has_pages = fields.above is not None or call.actor.is_over_connection
     limit_bytes = page_limit_bytes(fields.page_bytes)
     limits = (MESSAGES_LIMIT_COUNT, limit_bytes) if has_pages else (MAX_PINS_PER_CHANNEL, math.inf)
