@@ -87,6 +87,7 @@ REPORT = {
     "differ": ["webhook_on"],
     "snapshots": [],
     "health": ["ok", ""],
+    "reaches": [1, 2, 3],
 }
 
 

@@ -52,6 +52,10 @@ class Case(NamedTuple):
 
 CASES = {
     "a new id": Case(NEWCOMER, None, answers=False),
+    "a member before the previous release": Case(replace(MEMBER, version="0.15.0"), Refusal.OUTDATED),
+    "a new id before the previous release": Case(replace(NEWCOMER, version="0.9.0"), Refusal.OUTDATED),
+    "a removed node before the previous release": Case(replace(MEMBER, version="0.9.0"), Refusal.REMOVED, REMOVE),
+    "a new id with the previous release": Case(replace(NEWCOMER, version="0.16.0"), None),
     "a new id with an old version": Case(replace(NEWCOMER, format=NEWEST_FORMAT - 1), Refusal.TOO_OLD),
     "a new id in a full table": Case(NEWCOMER, Refusal.FULL, FILL_TABLE),
     "a member that has moved": Case(MOVED, None, silent_s=0, answers=False),

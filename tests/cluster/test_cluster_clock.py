@@ -41,7 +41,7 @@ def test_only_a_clock_that_differs_from_a_majority_is_corrected(others: list[int
     wall = Wall()
     clocks = ClusterClock(wall)
     for node, difference in enumerate(others, 2):
-        clocks.record_peer_time(node, wall.ms + difference)
+        clocks.record_peer_time(node, wall.ms + difference, difference)
     assert clocks.offset_ms == ahead
     assert clocks.now_ms() == wall.ms - ahead
 
@@ -53,7 +53,7 @@ def test_two_clocks_that_differ_are_reported_by_both_nodes(others: list[int], ah
     wall = Wall()
     clocks = ClusterClock(wall)
     for node, difference in enumerate(others, 2):
-        clocks.record_peer_time(node, wall.ms + difference)
+        clocks.record_peer_time(node, wall.ms + difference, difference)
     assert clocks.difference_ms == ahead
 
 
@@ -61,12 +61,12 @@ def test_a_corrected_clock_is_used_again() -> None:
     wall = Wall()
     clocks = ClusterClock(wall)
     right = wall.ms - DAY_MS
-    clocks.record_peer_time(2, right)
-    clocks.record_peer_time(3, right)
+    clocks.record_peer_time(2, right, right - wall.ms)
+    clocks.record_peer_time(3, right, right - wall.ms)
     assert clocks.now_ms() == right
     wall.ms = right + 1_000
-    clocks.record_peer_time(2, right + 1_000)
-    clocks.record_peer_time(3, right + 1_000)
+    clocks.record_peer_time(2, right + 1_000, 0)
+    clocks.record_peer_time(3, right + 1_000, 0)
     assert (clocks.offset_ms, clocks.now_ms()) == (0, wall.ms)
 
 
@@ -100,7 +100,7 @@ def test_removed_nodes_do_not_count() -> None:
     wall = Wall()
     clocks = ClusterClock(wall)
     for node in (2, 3):
-        clocks.record_peer_time(node, wall.ms - DAY_MS)
+        clocks.record_peer_time(node, wall.ms - DAY_MS, -DAY_MS)
     clocks.remove_peer(3)
     assert clocks.offset_ms == 0
 

@@ -12,7 +12,6 @@ Faults = dict[int, dict[str, Any] | None]
 DAMAGED = {"is_intact": False}
 NOT_SERVING = {"is_serving": False}
 NO_WEBHOOK = {"webhooks": {"main": False}}
-OLD = {"reaches": None, "webhooks": {}}
 
 
 def reaches(*nodes: int) -> dict[str, Any]:
@@ -58,7 +57,6 @@ CASES: dict[str, tuple[Faults, set[int], bool]] = {
     "voter that is only heard": ({1: reaches(1, 3), 2: reaches(2), 3: reaches(1, 3)}, {3}, False),
     "expired report": ({2: None}, {3}, False),
     "only a peer reaches a learner": ({2: reaches(1, 2, 3, 4)}, {2, 3}, False),
-    "old learner": (CUT_1_2 | {1: reaches(1, 3, 4), 4: OLD}, {3}, True),
     "damaged": ({1: DAMAGED, 2: DAMAGED}, {3}, True),
     "all are damaged": (dict.fromkeys((1, 2, 3), DAMAGED), set(), False),
     "not serving": ({1: NOT_SERVING, 2: DAMAGED, 3: NO_WEBHOOK}, {3}, True),
@@ -77,10 +75,6 @@ CASES: dict[str, tuple[Faults, set[int], bool]] = {
     "stopping peer with all links": (CUT_1_2 | {3: NOT_SERVING}, set(), True),
     "disk outranks own webhook": ({1: NO_WEBHOOK, 2: DAMAGED, 3: DAMAGED}, set(), False),
     "disk outranks the webhook of a peer": ({1: DAMAGED, 2: DAMAGED, 3: NO_WEBHOOK}, {3}, True),
-    "old peers": ({2: OLD, 3: OLD}, {2, 3}, False),
-    "damaged beside old peers": ({1: DAMAGED, 2: OLD, 3: OLD | DAMAGED | NOT_SERVING}, {2}, True),
-    "old peer would return the slots": ({1: NO_WEBHOOK, 2: OLD}, {2, 3}, False),
-    "old peer behind a cut": (CUT_2_3 | {3: OLD}, set(), False),
 }
 
 
@@ -148,7 +142,6 @@ def test_slots_stay_if_every_node_has_a_cut_link() -> None:
         ({2: NO_WEBHOOK}, True),
         ({1: DAMAGED, 2: DAMAGED}, False),
         ({2: NOT_SERVING}, False),
-        ({2: OLD | DAMAGED | NOT_SERVING}, False),
         ({2: None}, False),
     ],
 )

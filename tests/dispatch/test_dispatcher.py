@@ -82,11 +82,8 @@ def test_with_the_api_of_v3_public_events_have_the_other_users_uid_and_their_off
     ]
 
 
-@pytest.mark.parametrize(("log_format", "offsets"), [(10, [None, None]), (NEWEST_FORMAT, [0, 2])])
-def test_only_clients_of_json_rpc_get_the_offsets_of_deltas(
-    env: DispatchEnvironment, log_format: int, offsets: list[int | None]
-) -> None:
-    slot = Slot(format=log_format)
+def test_only_clients_of_json_rpc_get_the_offsets_of_deltas(env: DispatchEnvironment) -> None:
+    slot = Slot(format=NEWEST_FORMAT)
     env.connect(0, "a")
     env.connect(1, "b", version=0, via_json=True)
     for text in ("é", "x"):
@@ -94,7 +91,7 @@ def test_only_clients_of_json_rpc_get_the_offsets_of_deltas(
     env.dispatcher.run([effect for effect in slot.effects() if isinstance(effect, EventPush)])
     pushed = [(json.loads(each.packet.data).get("text_offset"), sessions) for each, sessions in env.gateway.events]
     assert [offset for offset, sessions in pushed if 0 in sessions] == [None, None]
-    assert [offset for offset, sessions in pushed if 1 in sessions] == offsets
+    assert [offset for offset, sessions in pushed if 1 in sessions] == [0, 2]
 
 
 def test_the_next_holder_of_a_uid_gets_no_events_of_an_earlier_stream(env: DispatchEnvironment) -> None:

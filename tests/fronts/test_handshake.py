@@ -13,7 +13,7 @@ from wukong.fronts.handshake import (
     incompatible_messages,
     message_schemas,
 )
-from wukong.gateway.messages import FromFront, ToFront
+from wukong.gateway.messages import FromFront, ToGateway
 
 
 class Left(msgspec.Struct, array_like=True, tag=3):
@@ -68,11 +68,11 @@ def test_an_additional_field_is_compatible_if_it_has_a_default(other: type, we_d
 
 
 def test_a_version_is_compatible_with_itself_and_names_incompatible_messages() -> None:
-    hello = Hello("9.9", message_schemas(FromFront), message_schemas(ToFront))
+    hello = Hello("9.9", message_schemas(FromFront), message_schemas(ToGateway))
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(hello), type=Hello) == hello
     assert incompatibility(hello) == ""
     strange = {**message_schemas(FromFront), "Sung": {"prefixItems": []}}
-    text = incompatibility(Hello("9.9", strange, message_schemas(ToFront)))
+    text = incompatibility(Hello("9.9", strange, message_schemas(ToGateway)))
     assert "version 9.9" in text and "(Sung)" in text and "run the same version" in text
     assert "are incompatible" in incompatibility(Hello())
 

@@ -18,7 +18,6 @@ from msgspec.structs import replace
 from tests.simulation.server import Server
 from tests.simulation.world import SERVE_BOUND_S, START_MS, World
 from wukong.channel.cluster.nodes import NodeRow
-from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.cluster.failure_detector import FailureDetectorOptions
 from wukong.config import Address, Config
 
@@ -26,7 +25,6 @@ NOTICED_AFTER_S = 5.0
 """The status need not show a fault that is younger."""
 ABSENCE_S = 25.0
 """Stands for the five minutes after which a silent member's id may go to a new disk at another address."""
-_FORMAT_WITHOUT_ADMISSION = 13
 _NODE_GONE_AFTER_S = 1.5
 _RECOVERY_S = 4.0
 """Time after the last fault until all nodes have started and connected again."""
@@ -54,8 +52,7 @@ class OperatedWorld(World):
         """When the last fault began, or a process ended."""
         self.disturbed_at = 0.0
         """Until when faults are possible."""
-        self.format = self.rng.choice((NEWEST_FORMAT, NEWEST_FORMAT, _FORMAT_WITHOUT_ADMISSION))
-        self._settings = replace(self.tunings[1].settings, format=self.format)
+        self._settings = self.tunings[1].settings
         self.tunings = {node: replace(tuning, settings=self._settings) for node, tuning in self.tunings.items()}
         control = replace(
             self.options.control,

@@ -68,7 +68,7 @@ def build_startup_app(
     async def page(request: web.Request) -> web.Response:
         cluster = msgspec.json.decode(await status(), type=ClusterStatus)
         state = "is not a member of the cluster" if is_outside() else "does not serve yet"
-        items = [f"<li>{_HIDDEN_REASON}</li>"] if hides_reason(request) else map(_item, cluster.troubles or ())
+        items = [f"<li>{_HIDDEN_REASON}</li>"] if hides_reason(request) else map(_item, cluster.troubles)
         text = _PAGE.format(node=node, state=state, troubles="".join(items))
         return _file(text, "text/html")
 

@@ -16,7 +16,7 @@ from wukong.api.access.auth import AccountLogins, ApiAccess, OperatorTokens
 from wukong.api.access.secret_files import OPERATOR_TOKEN_FILE, load_or_create_secret
 from wukong.api.http.server import ApiServer
 from wukong.api.monitoring.health_rules import check_cluster
-from wukong.api.monitoring.status import ClusterStatus, NodeStatus
+from wukong.api.monitoring.status import ClusterStatus, NodeStatus, RejectedProcess
 from wukong.api.options import ApiOptions
 from wukong.api.request_handler import AccessPolicy
 from wukong.api.startup_app import build_startup_app
@@ -153,5 +153,9 @@ class StartupServer:
             )
             for node in sorted({*addresses, *connected})
         ]
-        status = ClusterStatus("", own, nodes, [], awaits=self._wait_reason())
+        outdated = [
+            RejectedProcess(info.node, info.addr, f"{info.disk:x}", Refusal.OUTDATED)
+            for info in peer_directory.outdated_peers()
+        ]
+        status = ClusterStatus("", own, nodes, [], awaits=self._wait_reason(), rejected=outdated)
         return msgspec.json.encode(msgspec.structs.replace(status, troubles=check_cluster(status)))

@@ -19,8 +19,8 @@ WEBHOOK_AFTER_S = 25.0
 class Fitness(msgspec.Struct, frozen=True, kw_only=True):
     """What a node reports about its ability to lead. The field names are sent to other nodes."""
 
-    reaches: tuple[int, ...] | None = None
-    """The nodes that it reaches, including itself. None for a node before version 0.12."""
+    reaches: tuple[int, ...]
+    """The nodes that it reaches, including itself."""
     is_intact: bool
     """Its data is undamaged, its disk is not outpaced, and it has enough file descriptors."""
     is_serving: bool
@@ -62,10 +62,10 @@ class LeaderRanking:
         """Rank all voters again. Call it a few times per second."""
         self._now = now
         self._received = {node: each for node, each in self._received.items() if now - each[1] <= REPORT_VALID_S}
-        peers = voters & set(own.reaches or ())
+        peers = voters & set(own.reaches)
         reports = {node: report for node, (report, _) in self._received.items() if node in peers}
         self._reports = reports = reports | {self._node_id: own}
-        live = voters & {node for report in reports.values() for node in report.reaches or ()}
+        live = voters & {node for report in reports.values() for node in report.reaches}
         working = {name for report in reports.values() for name, is_reached in report.webhooks.items() if is_reached}
         self._missing_links = {node: self._find_missing_links(node, live) for node in reports}
         self._missing_webhooks = {node: self._find_missing_webhooks(node, working) for node in reports}
@@ -89,16 +89,13 @@ class LeaderRanking:
 
     def would_hand_back(self, node: int, leader: int) -> bool:
         """Whether a node is known to rank below a leader because of a lasting fault, so that it would keep no slot."""
-        if any(each not in self._reports or self._reports[each].reaches is None for each in (node, leader)):
+        if node not in self._reports or leader not in self._reports:
             return False
         # Every change of a leader can interrupt `is_serving` for a moment.
         return self._lasting[node][0]._replace(is_serving=True) < self._lasting[leader][0]._replace(is_serving=True)
 
     def _find_missing_links(self, node: int, live: Set[int]) -> dict[int, float]:
-        if (reaches := self._reports[node].reaches) is not None:
-            missing = live - set(reaches)
-        else:
-            missing = {other for other, each in self._reports.items() if each.reaches and node not in each.reaches}
+        missing = live - set(self._reports[node].reaches)
         known = self._missing_links.get(node, {})
         return {other: known.get(other, self._now) for other in missing}
 
@@ -127,8 +124,5 @@ class LeaderRanking:
             return rank._replace(
                 has_all_links=not self._missing_links[node], reaches_webhooks=not self._missing_webhooks[node]
             )
-        if any(report.reaches is None for report in self._reports.values()):
-            # A node that does not know these two reasons would keep returning the slots.
-            return rank._replace(has_all_links=True, reaches_webhooks=True)
         # Whether a node with a cut link serves depends on who leads, so it must not decide who leads.
         return rank._replace(is_serving=rank.is_serving or not rank.has_all_links)

@@ -87,7 +87,7 @@ class Heartbeat(_Message, tag=8):
     unacknowledged: int
     cpu_s: float = 0.0
     memory_bytes: int = 0
-    """These two are always 0. They keep the positions of the fields for fronts and nodes of version 0.5."""
+    """These two are always 0. They keep the positions of the next fields, which 0.16 reads."""
     out_of_files: bool = False
     reload_failed: bool = False
     """Only from a front: the last reload of its configuration or certificate has failed."""
@@ -126,7 +126,7 @@ class Unacknowledged(_Message, tag=11):
 
 
 FromFront = SendRequest | LoginRequest | SessionClosed | CommandAcknowledged | DeliveryMarks | QueryResult | Heartbeat
-"""Messages that every node understands from a front. The node's `Welcome` announces newer ones."""
+"""The messages that a front lists in its `Hello`. A node of 0.16 refuses a front that lists the others of `ToCore`."""
 ToCore = FromFront | HintsRequested | CallRequest | Unacknowledged
 
 # To a gateway ---------------------------------------------------------------------------------------------------------
@@ -160,7 +160,7 @@ class PushEvent(_Message, tag=3):
     sessions: list[int]
     event: Event
     stream: tuple[int, str, int, bool] | None = None
-    """A StreamedMessage. Not by that name, because older fronts refuse unknown types."""
+    """A StreamedMessage. Not by that name, because fronts of 0.16 compare the schemas."""
 
 
 class LoginResult(_Message, tag=4):
@@ -260,7 +260,7 @@ class CallResponse(_Message, tag=18):
     was_run: bool
 
 
-ToFront = (
+ToGateway = (
     Push
     | SendResult
     | PushEvent
@@ -275,6 +275,6 @@ ToFront = (
     | Stop
     | DropUnauthenticated
     | DropPendingLogins
+    | ChangeContent
+    | CallResponse
 )
-"""Messages that every front understands. Its `Hello` lists newer ones."""
-ToGateway = ToFront | ChangeContent | CallResponse

@@ -17,7 +17,7 @@ from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.node.proposals.origins import node_of
 
-# For commands that no watermark covers: those of nodes before version 0.6, and the first ones of a node that rejoins.
+# For commands that no watermark covers: the first ones of a node that rejoins.
 UNREPORTED_MARGIN_MS: Final = 1_000
 
 

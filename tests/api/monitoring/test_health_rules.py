@@ -261,9 +261,19 @@ def test_only_problems_that_cost_no_fault_tolerance_let_an_upgrade_continue() ->
 def test_a_rejection_is_an_error_for_the_rejected_node_and_between_clusters(refusal: Refusal) -> None:
     (problem,) = check_cluster(rejecting(refusal))
     assert f"{problem.text}; {problem.advice}" == refusal.explain(4, "four:1")
-    assert blocks_upgrade(problem) == (refusal in (Refusal.OTHER_CLUSTER, Refusal.OTHER_RESTORE))
-    if not refusal.is_foreign:
+    assert blocks_upgrade(problem) == (refusal in (Refusal.OTHER_CLUSTER, Refusal.OTHER_RESTORE, Refusal.OUTDATED))
+    if not refusal.is_foreign and refusal is not Refusal.OUTDATED:
         assert [each.level for each in check_cluster(rejecting(refusal, is_rejected=True))] == ["error"]
+
+
+@pytest.mark.parametrize("awaits", ["", "a majority"], ids=["serving", "waiting"])
+def test_an_outdated_member_is_not_called_missing(awaits: str) -> None:
+    nodes = [node_status(number, connected=number != 3) for number in (1, 2, 3)]
+    outdated = [RejectedProcess(3, "three:1", "f", Refusal.OUTDATED)]
+    status = cluster_status(*nodes, slots=[slot_status(0, 1, (1, 2, 3))], rejected=outdated, awaits=awaits)
+    problems = check_cluster(status)
+    assert [each.name for each in problems] == (["outdated_peer"] if awaits else ["outdated_peer", "thin"])
+    assert problems[0].advice.startswith("back up, stop all nodes, upgrade them and start them again")
 
 
 def hook(name: str, failing: bool = False, refuses: bool = False) -> HookStatus:
@@ -342,7 +352,6 @@ NODE_CASES = {
         NodeMetrics(file_store_problem="unreachable", file_store_failed_step="clone"),
         ["error this cluster and a copy of it (a clone) use the same file store, so neither deletes files"],
     ),
-    "files that wait for the upgrade": (NodeMetrics(file_store_problem="upgrade", uptime_s=999), []),
     "a store that a starting node has not claimed yet": (NodeMetrics(file_store_problem="unclaimed", uptime_s=59), []),
     "a store that stays unclaimed": (
         NodeMetrics(file_store_problem="unclaimed", file_store_detail="node 2 is about to claim it", uptime_s=60),
@@ -353,9 +362,9 @@ NODE_CASES = {
         NodeMetrics(file_deletion_overdue_s=900),
         ["warning the deletion of files is 15 min overdue, so an erasure may miss its deadline"],
     ),
-    "private files before the upgrade": (
-        NodeMetrics(files_unprotected=True),
-        ["warning private files cannot be downloaded until the upgrade is finished"],
+    "an outdated front": (
+        NodeMetrics(outdated_fronts=[2001]),
+        ["error front 2001 is refused, because its version is older than 0.16"],
     ),
     "no more files can be opened": (
         NodeMetrics(file_limit=1_024),
@@ -412,17 +421,13 @@ NODE_CASES = {
         ],
     ),
     "a node requires tokens before the cluster does": (
-        NodeMetrics(tokens_wanted=True, checks_tokens=True),
+        NodeMetrics(tokens_wanted=True),
         [
             (
                 "warning tokenAuthOn is on in a node's configuration, but off in the cluster's settings, so other "
                 "nodes may accept clients without a valid token"
             )
         ],
-    ),
-    "tokens are in the file of a node before 0.12, and not in force": (
-        NodeMetrics(tokens_wanted=True),
-        ["warning clients can log in as any user on node 7, although its configuration has tokenAuthOn: true"],
     ),
     "a certificate that expires soon": (
         NodeMetrics(certificate_left_s=5 * 86_400 + 9),
@@ -550,6 +555,7 @@ def test_a_backend_is_blamed_only_if_no_node_reaches_it() -> None:
 def test_every_rule_is_tested_and_translated() -> None:
     found = [each for status, _ in CASES.values() for each in check_cluster(status)]
     found += [each for metrics, _ in NODE_CASES.values() for each in check_node(7, metrics)]
+    found += check_cluster(rejecting(Refusal.OUTDATED))
     found += list(collect_node_problems({1: [], 7: found}))
     assert {each.name for each in found} == set(re.findall(r"@\w+_rule\ndef (\w+)", inspect.getsource(health_rules)))
     folder = CONSOLE_DIRECTORY

@@ -8,6 +8,7 @@ from typing import Any
 import msgspec
 
 from tests.support.fake_server import Answer, FakeServer, Request, in_thread
+from wukong.api.monitoring.health_rules import check_cluster
 from wukong.api.monitoring.status import ClusterStatus, MemberStatus, NodeStatus, SlotStatus
 
 
@@ -36,6 +37,11 @@ def slot_status(number: int, leader: int, voters: Iterable[int], learners: Itera
 def cluster_status(*nodes: NodeStatus, slots: list[SlotStatus], **facts: object) -> ClusterStatus:
     counted = [msgspec.structs.replace(each, leads=sum(one.leader == each.id for one in slots)) for each in nodes]
     return ClusterStatus("c1", 1001, counted, slots, **facts)  # type: ignore[arg-type]
+
+
+def with_problems(status: ClusterStatus) -> ClusterStatus:
+    """Add the problems that a server would report, unless the test has chosen some."""
+    return msgspec.structs.replace(status, troubles=status.troubles or check_cluster(status))
 
 
 def healthy_cluster(slot_count: int = 4) -> ClusterStatus:
@@ -75,7 +81,7 @@ class FakeCluster(FakeServer):
         status = self.status
         if self.changes and self.status_after_change is not None:
             self.status = self.status_after_change
-        return 200, msgspec.to_builtins(status)
+        return 200, msgspec.to_builtins(with_problems(status))
 
     def _record_change(self, request: Request) -> Answer:
         self.changes.append((request.path.removeprefix("/cluster/"), request.body))

@@ -1,17 +1,13 @@
-import msgspec
 import pytest
 
 from tests.cli.cluster.fake_clusters import cluster_status, healthy_cluster, node_status, slot_status
-from wukong.api.monitoring.problem import warning
-from wukong.api.monitoring.status import ClusterStatus
-from wukong.cli.cluster.status import cluster_problems, describe_removal, describe_replacement, summary
+from wukong.cli.cluster.status import describe_removal, describe_replacement, summary
 
 ALL = (1, 2, 3)
 LED = slot_status(0, 1, ALL)
 
 
-def test_healthy_cluster_has_no_problems() -> None:
-    assert cluster_problems(healthy_cluster()) == []
+def test_healthy_cluster_tolerates_a_failure() -> None:
     assert summary(healthy_cluster()).endswith("3 nodes, 3 vote in all of 4 slots; can tolerate 1 node failure.")
 
 
@@ -42,38 +38,10 @@ def test_the_summary_names_a_missing_majority() -> None:
     assert summary(cluster_status(*nodes, slots=[LED])).endswith("no majority is available.")
 
 
-def test_problems_of_older_servers_are_evaluated_here() -> None:
-    broken = cluster_status(*map(node_status, ALL), slots=[slot_status(0, 0, ALL)])
-    assert [each.name for each in cluster_problems(broken)] == ["leaderless"]
-    problems = [warning("x", "told by a newer server", "")]
-    assert cluster_problems(msgspec.structs.replace(broken, troubles=problems)) == problems
-
-
 def test_only_voters_of_all_slots_count() -> None:
     status = cluster_status(*map(node_status, ALL), slots=[LED, slot_status(1, 1, (1, 2), (3,))])
     assert status.voters() == {1, 2}
     assert cluster_status(slots=[]).voters() == set()
-
-
-def test_the_status_of_other_versions_is_decoded() -> None:
-    oldest = {
-        "cluster": "a1",
-        "node": 1,
-        "nodes": [
-            {"id": 1, "addr": "", "api_url": "", "disk": "f", "state": "voter", "connected": True, "leads": 1}
-            | {"lag_entries": 0, "new": True}
-        ],
-        "slots": [
-            {"id": 0, "leader": 1, "term": 1, "members": [{"node": 1, "disk": "f", "voter": True}]}
-            | {"commit": 1, "applied": 1}
-        ],
-        "settings_differ": [],
-        "snapshots": [],
-        "job": "",
-        "x": 1,
-    }
-    status = msgspec.convert(oldest, ClusterStatus)
-    assert (status.nodes[0].health, status.slots[0].members[0].match, status.troubles) == ("", None, None)
 
 
 def test_the_question_before_a_removal_counts_the_standby_that_takes_over() -> None:

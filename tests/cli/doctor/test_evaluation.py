@@ -128,11 +128,6 @@ CASES: list[tuple[CheckResult | list[CheckResult], str, str]] = [
     (cluster.evaluate_clocks({"a": -7_140.0}), ERROR, "a is 1 h 59 min behind"),
     (cluster.evaluate_clocks({"a": -4.0}), WARNING, "a is 4 s behind"),
     (cluster.evaluate_clocks(AHEAD), ERROR, "this machine is 10 min 0 s ahead of all 3 reachable nodes"),
-    (
-        cluster.evaluate_clock_jump("a", b"x 3.0\nwukong_clock_jump_seconds -28800.5\n"),
-        WARNING,
-        "a clock that was 8 h behind",
-    ),
     (api(connect_error="connection refused"), ERROR, "does not respond: connection refused"),
     (api(unauthorized=True), NOTE, "managerToken"),
     (api(unhealthy_reason="no majority"), ERROR, "no majority"),
@@ -155,7 +150,7 @@ def test_results_have_level_text_and_advice(found: CheckResult | list[CheckResul
 
 def test_unknown_values_are_no_errors() -> None:
     assert disk.evaluate_inodes(HOME, 0, 0) == disk.evaluate_inodes(HOME, 1_000, 900) == []
-    assert cluster.evaluate_clocks({}) == cluster.evaluate_clock_jump("a", b"wukong_clock_jump_seconds 90000.0\n") == []
+    assert cluster.evaluate_clocks({}) == []
     assert (
         known_disk("abc") == cluster.evaluate_disk_identity(HEALTHY, Identity(), 1) == list(mixed_versions({"1"})) == []
     )

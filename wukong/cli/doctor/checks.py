@@ -90,7 +90,7 @@ async def run_checks(
         # A node opens its client ports only after it has copied the data.
         results = [each for each in results if each.check != ports.CHECK]
     results += cluster.evaluate_reports(reports, identity, node, stopped="" if pid else own_url)
-    if config is not None and not (pid and any(report.reports_problems for report in reports)):
+    if config is not None and not (pid and any(report.status for report in reports)):
         results += from_problems("back ends", unreachable_backends(await backend_checks.find_unreachable(config)))
     results = await _add_file_checks(results, config, pid, reports)
     if not reports and config is not None:

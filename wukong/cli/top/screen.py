@@ -10,7 +10,6 @@ from rich.text import Text
 from wukong.api.monitoring.health_rules import LAG_WARNING_ENTRIES
 from wukong.api.monitoring.problem import ERROR, Problem, error
 from wukong.api.monitoring.status import ClusterStatus
-from wukong.cli.cluster.status import cluster_problems
 from wukong.cli.common.output import format_count, make_table
 from wukong.cli.top.samples import Row, node_name
 from wukong.util.printable import printable
@@ -56,7 +55,7 @@ def render(view: View, width: int, height: int = 0) -> Group:
 
 def find_problems(view: View) -> list[Problem]:
     """Return the problems to show in `wukong top`: the cluster's, and nodes that are unreachable or unhealthy."""
-    problems = cluster_problems(view.status) if view.status is not None else []
+    problems = view.status.troubles if view.status is not None else []
     reported = {problem.of for problem in problems}
     unreachable = [error(node_name(row), f"{node_name(row)}: {{why}}", "", why=row.why) for row in view.rows if row.why]
     return [*(problem for problem in unreachable if problem.of not in reported), *problems]

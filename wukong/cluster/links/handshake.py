@@ -17,7 +17,7 @@ end of it. The dialer proves itself first: a client that merely connects gets no
 offline.
 
 While a secret is being replaced, nodes have several. PROOF then carries one proof per secret of the dialer, up to
-PROOFS_LIMIT, and the listener uses the first one that it also has. Version 0.2 only checks the first proof, so a
+PROOFS_LIMIT, and the listener uses the first one that it also has. A front can have one secret more, so a
 refused dialer tries another secret first the next time.
 
 The HELLO of a front ends with FRONT, and the secret is then one derived from the cluster's secret (`front_secret`), so

@@ -62,7 +62,6 @@ class Presence(Enum):
 class Caller:
     """The sender of a request, and what this node knows about whether they still wait for the response."""
 
-    number: int
     arrived_at: float
     seen: Observation
     """After `Callers.observe`, an observation from a time when the caller had not given up."""
@@ -141,7 +140,7 @@ class Callers:
         """Create the caller of a request whose handler starts now. The arguments: see `Guard.begin_request`."""
         seen = self._observation(self._sample_time())
         waits_until = -math.inf if is_new else self._read_until + HALF_CLOSED_S
-        return Caller(seen.number, seen.at, seen, self._read_until, is_connected, read_socket, waits_until)
+        return Caller(seen.at, seen, self._read_until, is_connected, read_socket, waits_until)
 
     def _observation(self, now: float) -> Observation:
         self._count += 1
@@ -167,7 +166,7 @@ class Callers:
             caller.sent_at = sent_at if caller.waits_until == -math.inf else max(sent_at, caller.sent_at)
         caller.is_age_read = True
         caller.waits_until = max(caller.waits_until, caller.sent_at + HALF_CLOSED_S)
-        if caller.has_stalled or self.was_frozen(caller) or not (caller.is_connected and caller.is_connected()):
+        if caller.has_stalled or self._was_frozen(caller) or not (caller.is_connected and caller.is_connected()):
             return False
         if socket is None:
             caller.waits_until = max(caller.waits_until, self._read_until + HALF_CLOSED_S)
@@ -175,7 +174,7 @@ class Callers:
             caller.waits_until = max(caller.waits_until, now)
         return socket is None or socket.is_open
 
-    def was_frozen(self, caller: Caller) -> bool:
+    def _was_frozen(self, caller: Caller) -> bool:
         """Whether an observed caller has waited through a freeze. A proxy may keep its connection open all the same."""
         return caller.sent_at + HALF_CLOSED_S < self._thawed_at
 

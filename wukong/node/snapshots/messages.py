@@ -35,7 +35,7 @@ class Offer(_Message, frozen=True):
     entry_term: _Number
     members: Annotated[tuple[_Member, ...], msgspec.Meta(min_length=1)]
     log_base: _Number = 0
-    """The leader can instead send all log entries after this index. 0 if it cannot, as in version 0.6."""
+    """The leader can instead send all log entries after this index. 0 if it cannot."""
 
     @property
     def snapshot(self) -> Snapshot:
