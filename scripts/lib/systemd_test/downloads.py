@@ -1,5 +1,8 @@
-"""The base system and all packages of the test, fetched with this machine's settings of apt, pip and cargo."""
+"""The base system and all packages of the test, fetched with this machine's settings of apt, pip and micromamba."""
 
+import json
+import os
+import platform
 import shutil
 import subprocess
 import sys
@@ -11,6 +14,7 @@ RELEASES = {12: ("bookworm", "3.11"), 13: ("trixie", "3.13")}
 """The suite and the Python version of each Debian release."""
 BASE_PACKAGES = "systemd,systemd-sysv,dbus,ca-certificates,curl,openssl,iproute2,procps"
 """The packages that the image of a cloud server has."""
+UV_PYTHON = "3.14"
 
 
 class Downloads:
@@ -18,18 +22,18 @@ class Downloads:
 
     def __init__(self, cache: Path, release: int) -> None:
         self.release = release
-        self._suite, self._python = RELEASES[release]
+        self._suite, self.debian_python = RELEASES[release]
         directory = cache / self._suite
         self.base = directory / "debian"
         self.debs = directory / "debs"
         self.wheels = directory / "wheels"
-        self.crates = directory / "crates"
+        self.python = directory / "python"
         self.log = directory / "downloads.log"
         directory.mkdir(parents=True, exist_ok=True)
 
-    def _run(self, *command: str | Path) -> None:
+    def _run(self, *command: str | Path, **variables: str) -> None:
         with self.log.open("a") as log:
-            if subprocess.run(command, stdout=log, stderr=log, check=False).returncode:
+            if subprocess.run(command, stdout=log, stderr=log, env=os.environ | variables, check=False).returncode:
                 raise RuntimeError(f"{command[0]} has failed:\n{self.log.read_text()[-2000:]}")
 
     def fetch_base(self) -> None:
@@ -59,24 +63,48 @@ class Downloads:
         for packages in groups:
             self._run(*apt, "install", "--download-only", *packages)
 
-    def fetch_wheels(self, project: Path, *further: str) -> None:
-        """Fetch the locked dependencies of a checkout, and the tools that build it."""
+    def fetch_wheels(self, project: Path, python: str, *further: str) -> None:
+        """Fetch the locked dependencies of a checkout for a version of Python, and the tools that build it."""
         settings = tomllib.loads((project / "pyproject.toml").read_text())
         extras = settings["project"]["optional-dependencies"]
         wanted = [*settings["project"]["dependencies"], *extras.get("locked", ()), *further]
-        inputs = repr([wanted, settings["build-system"], (project / "requirements.lock").read_text()])
+        inputs = repr([python, wanted, settings["build-system"], (project / "requirements.lock").read_text()])
         stamp = self.wheels / f".fetched-{zlib.crc32(inputs.encode()):x}"
         if stamp.exists():
             return
         pip, folder = [sys.executable, "-m", "pip", "--quiet"], str(self.wheels)
-        target = ["--python-version", self._python, "--only-binary", ":all:", "--find-links", folder]
+        target = ["--python-version", python, "--only-binary", ":all:", "--find-links", folder]
         locked = ["--constraint", str(project / "requirements.lock"), *wanted]
         # For another Python version, pip can only download wheels, so first build those that PyPI lacks.
         self._run(*pip, "wheel", "--use-pep517", "--wheel-dir", folder, *locked)
         self._run(*pip, "download", "--dest", folder, *target, *locked)
-        self._run(*pip, "download", "--dest", folder, *target, "wheel", *settings["build-system"]["requires"])
+        self._run(*pip, "download", "--dest", folder, *target, *settings["build-system"]["requires"])
         stamp.touch()
 
-    def fetch_crates(self, project: Path) -> None:
-        manifest = project / "native/Cargo.toml"
-        self._run("cargo", "vendor", "--locked", "--respect-source-config", "--manifest-path", manifest, self.crates)
+    def fetch_python(self) -> None:
+        """Pack conda-forge's Python for uv, whose own download site many build machines can't reach."""
+        if (index := self.python / "downloads.json").exists():
+            return
+        shutil.rmtree(self.python, ignore_errors=True)
+        files = self.python / "python"
+        # With this prefix, OpenSSL reads /etc/ssl, as it does in uv's own builds.
+        self._run("scripts/install-conda-python", files, "--relocate-prefix", "/etc")
+        # It has an absolute link, which uv refuses to unpack.
+        shutil.rmtree(files / "ssl")
+        version = subprocess.check_output([files / "bin/python", "--version"], text=True).split()[1]
+        self._run("tar", "--create", "--remove-files", "--file", f"{files}.tar", "--directory", self.python, files.name)
+        build = {
+            "name": "cpython",
+            "arch": {"family": platform.machine(), "variant": None},
+            "os": "linux",
+            "libc": "gnu",
+            **dict(zip(("major", "minor", "patch"), map(int, version.split(".")), strict=True)),
+            "url": "file:///mnt/python/python.tar",
+        }
+        index.write_text(json.dumps({f"cpython-{version}-linux-{platform.machine()}-gnu": build}))
+
+    def build_wheel(self, project: Path) -> Path:
+        """Build a wheel on this machine. That of 0.16 gets no compiled codec."""
+        self._run(sys.executable, "-m", "uv", "build", "--wheel", "--python", sys.executable, project, CARGO="/missing")
+        (wheel,) = project.glob("dist/*.whl")
+        return wheel

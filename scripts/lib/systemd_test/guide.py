@@ -11,6 +11,12 @@ class Guide:
     def __init__(self, checkout: Path) -> None:
         self.checkout = checkout
 
+    @property
+    def sdk_wheel(self) -> Path:
+        """The wheel of the Python SDK, once it is built."""
+        (wheel,) = self.checkout.glob("sdk/dist/*.whl")
+        return wheel
+
     def blocks(self, page: str, heading: str, language: str = "sh") -> list[str]:
         """Return the blocks between a heading and the next one, also those in lists."""
         text = (self.checkout / "docs" / page).read_text()

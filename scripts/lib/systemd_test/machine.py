@@ -30,7 +30,11 @@ _OFFLINE_SETTINGS = {
     "etc/hosts": "127.0.0.1 localhost im.example.com shop.example.com blog.example.com vault.example.com\n",
     "etc/dpkg/dpkg.cfg.d/quick": "force-unsafe-io\n",
     "etc/pip.conf": "[global]\nno-index = true\nfind-links = /mnt/wheels\n",
-    ".cargo/config.toml": '[source.crates-io]\nreplace-with = "local"\n[source.local]\ndirectory = "/mnt/crates"\n',
+    "etc/uv/uv.toml": """\
+no-index = true
+find-links = ["/mnt/wheels"]
+python-downloads-json-url = "file:///mnt/python/downloads.json"
+""",
 }
 
 
@@ -77,7 +81,7 @@ class Machine:
             # These let it run on a host without systemd.
             *("--register=no", "--keep-unit", "--link-journal=no", "--resolv-conf=off", "--timezone=off"),
             f"--bind={downloads.debs}:/var/cache/apt/archives",
-            *(f"--bind-ro={each}:/mnt/{each.name}" for each in (downloads.wheels, downloads.crates) if each.exists()),
+            *(f"--bind-ro={each}:/mnt/{each.name}" for each in (downloads.wheels, downloads.python)),
         ]
         with log.open("ab") as output:
             self._nspawn = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=output, stderr=output)

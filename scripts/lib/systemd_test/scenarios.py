@@ -13,7 +13,7 @@ from tempfile import TemporaryDirectory
 
 from scripts.lib.systemd_test import lost_machine, other_sites
 from scripts.lib.systemd_test.checks import check_renewal, expect, say, take_backup
-from scripts.lib.systemd_test.downloads import RELEASES, Downloads
+from scripts.lib.systemd_test.downloads import RELEASES, UV_PYTHON, Downloads
 from scripts.lib.systemd_test.guide import Guide
 from scripts.lib.systemd_test.machine import Failed, Machine, fresh_machine
 from scripts.lib.systemd_test.surroundings import (
@@ -26,8 +26,8 @@ from scripts.lib.systemd_test.surroundings import (
 )
 
 ROOT = Path(__file__).parents[3]
-EARLIER_COMMIT, EARLIER_VERSION = "2b934920", "0.8.0"
-"""The last release whose guide installs a clone."""
+EARLIER_COMMIT, EARLIER_VERSION = "d10a7b0e5", "0.16.0"
+"""The release from which a site upgrades node by node. It runs on Debian's Python."""
 CONNECTIONS = 2_000
 RESTORE_TIMEOUT_S = 120
 EXIT_SKIPPED = 77
@@ -35,20 +35,27 @@ EXIT_SKIPPED = 77
 
 def build_wheel(machine: Machine, guide: Guide, wheels: Path) -> Path:
     clone = machine.copy_in(guide.checkout, "clone")
-    expect("apt install cargo-web", machine.run("scripts/build-wheel", clone, succeeds=False))
-    # Both builds share the compiled crates.
-    shared = "export CARGO_TARGET_DIR=/srv/target\n"
-    name = machine.run(shared + guide.block("install.md", "Get a wheel"), clone).splitlines()[-1]
-    wheel = Path(shutil.copy(machine.root / "srv/clone" / name, wheels))
-    say(f"ok: {machine.run('cargo --version').strip()} builds {wheel.name}")
+    machine.run(guide.block("install.md", "Install uv"))
+    machine.run(guide.block("install.md", "Get a wheel"), clone)
+    (built,) = machine.root.glob("srv/clone/dist/*-py3-none-any.whl")
+    wheel = Path(shutil.copy(built, wheels))
+    machine.run(guide.blocks("install.md", "Move your app")[0].replace("CLONE", clone) + "ls wukong_im_client-*.whl")
+    say(f"ok: {machine.run('uv --version').strip()} builds {wheel.name} and the SDK")
 
     # The clone has no tags, so this fails if the guide appends a tag to the repository's URL.
     commands = guide.block("install.md", "From a git URL")
     commands = commands.replace("https://git.example.com/wukong.git", f"file://localhost{clone}")
-    machine.run(f"python3 -m venv /opt/wukong-first\n{shared}{commands}")
-    expect("compiled", machine.run("/opt/wukong-first/bin/wukong version --json"))
-    say("ok: a git URL gives the compiled codec")
+    machine.run(f"uv venv --python {UV_PYTHON} /opt/wukong-first\n{commands}ln -s /opt/wukong-first /opt/wukong")
+    expect("UV_PYTHON_INSTALL_DIR", machine.run("/opt/wukong/bin/wukong setup --yes", succeeds=False))
+    say("ok: a git URL installs, and setup refuses the Python in uv's default directory")
     return wheel
+
+
+def check_venv(machine: Machine) -> None:
+    """Check that the venv follows updates of uv's Python, has its bytecode, and shares no files with uv's cache."""
+    expect(f"/uv/python/cpython-{UV_PYTHON}-", machine.run("grep ^home /opt/wukong/pyvenv.cfg"))
+    machine.run("ls /opt/wukong/lib/*/site-packages/wukong/app/__pycache__/*.pyc")
+    machine.run("! find /opt/wukong/ -type f -links +1 | grep .")
 
 
 def install(machine: Machine, guide: Guide, wheel: Path) -> None:
@@ -56,8 +63,9 @@ def install(machine: Machine, guide: Guide, wheel: Path) -> None:
     install_certificate_authority(machine)
     start_certificate_authority(machine)
     other_sites.install(machine)
-    for heading in ("Get a certificate", "Install the command", "Create a configuration"):
+    for heading in ("Install uv", "Get a certificate", "Install the command", "Create a configuration"):
         machine.run(guide.block("install.md", heading), "/srv/release")
+    check_venv(machine)
     refusal = machine.run("wukong setup --yes", succeeds=False)
     say(refusal)
     expect(f"{other_sites.SHOP_FILE}:1 as the default site", refusal)
@@ -81,8 +89,8 @@ def use(machine: Machine, guide: Guide) -> None:
     # The server has found the webhook unreachable before the app's start, and reports that until its next check.
     doctor = "su - wukong -c 'wukong doctor'"
     machine.run(f"for _ in $(seq 30); do {doctor} && break; sleep 5; done")
-    expect("the message codec is compiled", machine.run(doctor))
-    say("ok: the doctor finds the codec, and no error")
+    machine.run(doctor)
+    say("ok: the doctor finds no error")
 
 
 def operate(machine: Machine, guide: Guide) -> None:
@@ -208,82 +216,67 @@ def let_certificate_expire(machine: Machine) -> None:
     say("ok: the status warns of nginx's certificate, and still lets the node stop")
 
 
-def install_earlier(machine: Machine, earlier: Guide) -> None:
-    """Follow the earlier release's own guide, with the edits that it asks for."""
-    clone = machine.copy_in(earlier.checkout, "earlier")
+def install_earlier(machine: Machine, earlier: Guide, wheel: Path) -> None:
+    """Follow the earlier release's own guide, with a certificate that the operator already has."""
+    machine.copy_in(wheel, f"release/{wheel.name}")
+    machine.run(f"apt install {' '.join(earlier.packages('Get a certificate'))}")
     trust_own_certificate(machine, "im.example.com", "/etc/nginx/im.example.com.pem", "/etc/nginx/im.example.com.key")
-    machine.run("apt install python3-venv")
-    machine.run(earlier.block("install.md", "Install the command"), clone)
-    machine.run(f"su - wukong -c '{earlier.block('install.md', 'Create a configuration')}'")
-    # Its last line follows the log until Ctrl-C.
-    machine.run(earlier.block("install.md", "Start the server").partition("journalctl")[0], clone)
-    machine.run("until journalctl -u wukong --grep ready: >/dev/null; do sleep 1; done")
-    machine.run(earlier.block("install.md", "Put nginx in front").replace("YOUR_HOST_NAME", "im.example.com"), clone)
-    prepare, start = earlier.blocks("backup.md", "Install the job")
-    machine.run(prepare, clone)
-    token = machine.run("sed -n 's/^managerToken: //p' /var/lib/wukong/wk.yaml").strip()
-    settings = earlier.block("backup.md", "Install the job", "ini")
-    machine.write("etc/wukong/backup.env", settings.replace("the managerToken", token))
-    machine.run(start, clone)
-    move_app(machine, earlier, "Write the back end")
+    for heading in ("Install the command", "Create a configuration"):
+        machine.run(earlier.block("install.md", heading), "/srv/release")
+    machine.run_and_agree(earlier.block("install.md", "Start the server"))
+    machine.run(earlier.block("install.md", "Put nginx in front"))
+    move_app(machine, earlier)
     chat(machine, "send", "before.txt")
-    say(f"ok: {EARLIER_VERSION} is installed by its own guide")
+    take_backup(machine)
+    say(f"ok: {EARLIER_VERSION} is installed by its own guide, on {machine.run('/opt/wukong/bin/python -V').strip()}")
 
 
 def upgrade(machine: Machine, guide: Guide, wheel: Path) -> None:
-    copied = machine.copy_in(wheel, wheel.name)
     choose, install_venv, switch, restart = guide.blocks("upgrading.md", "Upgrade node by node")
-    move_venv = guide.block("old-upgrade-notes.md", "Move the venv of 0.8 or older")
-    choose = choose.replace("/path/to/FILE.whl", str(copied))
+    choose = choose.replace("/path/to/FILE.whl", machine.copy_in(wheel, wheel.name))
+    version = wheel.name.split("-")[1]
 
-    def check(version: str, unit_type: str, name: str) -> None:
+    def check(version: str, python: str, name: str) -> None:
         expect(version, machine.run("wukong version"))
         expect(f'"version":"{version}"', machine.run("wukong cluster status --json"))
-        expect(f"Type={unit_type}", machine.run("systemctl show wukong --property Type"))
+        expect(python, machine.run("readlink /proc/$(systemctl show wukong -P MainPID)/exe"))
         chat(machine, "find", "before.txt")
         chat(machine, "send", name)
         take_backup(machine)
 
+    machine.run(guide.block("install.md", "Install uv"))
     machine.run(f"{choose}RELEASE=missing.whl\n{install_venv}", succeeds=False)
-    machine.run("systemctl is-active wukong && [ ! -L /opt/wukong ]")
-    say("ok: a failed installation stops nothing")
-
-    version = wheel.name.split("-")[1]
-    machine.run(choose + install_venv + move_venv)
+    # This repeats the installation into the same venv.
+    machine.run(choose + install_venv)
     machine.run_and_agree(choose + switch)
+    machine.run("grep -a /opt/wukong-first/bin/python /proc/$(systemctl show wukong -P MainPID)/cmdline")
+    say("ok: a failed installation can be repeated, and the server goes on in its own venv")
+
     machine.run(restart)
-    check(version, "notify", "upgraded.txt")
-    say(f"ok: the upgrade to {version}, and a backup")
+    check_venv(machine)
+    check(version, "/uv/python/", "upgraded.txt")
+    say(f"ok: the upgrade to {version} on uv's Python, and a backup")
 
     switch_back, restart_old = guide.blocks("upgrading.md", "Roll back")
-    machine.run(guide.block("old-upgrade-notes.md", "Roll back to 0.8 or older") + restart_old)
-    check(EARLIER_VERSION, "exec", "back.txt")
+    machine.run_and_agree(switch_back)
+    machine.run(restart_old)
+    check(EARLIER_VERSION, "/usr/bin/python3", "back.txt")
     chat(machine, "find", "upgraded.txt")
-    say(f"ok: the way back to {EARLIER_VERSION}, and a backup")
+    say(f"ok: the rollback to {EARLIER_VERSION}, and a backup")
 
-    # This repeats the installation into the same venv.
-    machine.run(choose + install_venv + move_venv)
+    stop, _, start, wait, *_ = guide.blocks("upgrading.md", "Upgrade from 0.15 or older")
+    machine.run(choose + install_venv + stop)
     machine.run_and_agree(choose + switch)
-    machine.run(restart)
-    machine.run("".join(guide.blocks("old-upgrade-notes.md", "Replace the nginx configuration of 0.8 or older")))
-    machine.run("curl -fsS --tlsv1.3 https://im.example.com/")
-    # From one link to the next, the server goes on in its own venv.
-    previous = machine.run("readlink /opt/wukong").strip()
-    machine.run(f"{choose}NEW=/opt/wukong-next\n{install_venv}{switch}")
-    pinned = f"grep -a {previous}/bin/python /proc/$(systemctl show wukong -P MainPID)/cmdline"
-    machine.run(pinned)
-    machine.run(restart)
-    machine.run(pinned, succeeds=False)
-    check(version, "notify", "again.txt")
-    say("ok: two further upgrades, and the new configuration of nginx")
-
-    machine.run(switch_back.replace("/opt/wukong-first", previous) + restart_old)
-    machine.run(pinned)
-    say("ok: the rollback from one link to another")
+    machine.run(start + wait)
+    machine.run_and_agree(guide.block("upgrading.md", "Complete the upgrade"))
+    machine.run(guide.block("upgrading.md", "Update Python"))
+    check(version, "/uv/python/", "again.txt")
+    chat(machine, "find", "back.txt")
+    say("ok: the commands for a full stop, for the switch of the log format, and for updates of Python")
 
 
 def check_out(directory: Path, commit: str) -> Guide:
-    """Make a repository with only this commit's files. pip's clone of a shallow one would never end."""
+    """Make a repository with only this commit's files, which the guide's git URL can name."""
     directory.mkdir()
     archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit])
     subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
@@ -297,13 +290,16 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
     guide, earlier = check_out(work / "clone", "HEAD"), check_out(work / "earlier", EARLIER_COMMIT)
     say(f"fetching Debian {downloads.release} and the packages")
     downloads.fetch_base()
-    for_building = guide.packages("Get a wheel", "From a git URL")
-    for_serving = [guide.packages("Get a certificate"), ["pebble", *other_sites.PACKAGES], lost_machine.PACKAGES]
-    downloads.fetch_debs([*for_serving, *([] if wheel else [for_building])])
+    for_serving = [guide.packages("Install uv", "Get a certificate"), ["pebble", *other_sites.PACKAGES]]
+    others = [guide.packages("From a git URL"), earlier.packages("Get a certificate"), lost_machine.PACKAGES]
+    downloads.fetch_debs([*for_serving, *others])
+    downloads.fetch_python()
+    # pipx puts the last two into its own venv.
+    downloads.fetch_wheels(guide.checkout, UV_PYTHON, *APP_PACKAGES, "uv", "pip", "wheel")
+    downloads.fetch_wheels(earlier.checkout, downloads.debian_python, *APP_PACKAGES)
     for each in (guide, earlier):
-        downloads.fetch_wheels(each.checkout, *APP_PACKAGES)
+        downloads.build_wheel(each.checkout / "sdk")
     if wheel is None:
-        downloads.fetch_crates(guide.checkout)
         with fresh_machine(work / "builder", downloads) as machine:
             wheel = build_wheel(machine, guide, downloads.base.parent)
     if only in (None, "install"):
@@ -325,7 +321,7 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
             lost_machine.recover(machine, guide, wheel, work / "kept")
     if only in (None, "upgrade"):
         with fresh_machine(work / "upgraded", downloads) as machine:
-            install_earlier(machine, earlier)
+            install_earlier(machine, earlier, downloads.build_wheel(earlier.checkout))
             upgrade(machine, guide, wheel)
 
 
@@ -336,11 +332,8 @@ def main() -> int:
     parser.add_argument("--only", choices=["install", "recovery", "upgrade"], help="run only this scenario")
     parser.add_argument("--debian", type=int, choices=RELEASES, help="test only this release instead of all")
     options = parser.parse_args()
-    if os.geteuid() != 0 or not all(map(shutil.which, ["debootstrap", "systemd-nspawn", "cargo"])):
-        say("skipped: this needs root, cargo, and on Debian: apt install debootstrap systemd-container")
-        return EXIT_SKIPPED
-    if sys.version_info[:2] != (3, 11):
-        say("skipped: the packages for Debian 12 have to be fetched by a .venv with Python 3.11 (PYTHON=python3.11)")
+    if os.geteuid() != 0 or not all(map(shutil.which, ["debootstrap", "systemd-nspawn", "micromamba"])):
+        say("skipped: this needs root, micromamba, and on Debian: apt install debootstrap systemd-container")
         return EXIT_SKIPPED
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the machines are stopped and deleted
     # /tmp may be too small, or forbid devices.

@@ -8,16 +8,6 @@ from scripts.lib.systemd_test.guide import Guide
 from scripts.lib.systemd_test.machine import Machine
 
 APP_PACKAGES = ("fastapi", "uvicorn", "python-dotenv")
-_APP_UNIT = """\
-[Unit]
-After=wukong.service
-[Service]
-User=app
-WorkingDirectory=/srv/app
-ExecStart=/srv/app/venv/bin/python -m uvicorn backend:app --port 5480 --env-file backend.env
-[Install]
-WantedBy=multi-user.target
-"""
 
 
 def trust_own_certificate(machine: Machine, host: str, certificate: str, key: str, days: int = 30) -> None:
@@ -53,21 +43,17 @@ def start_certificate_authority(machine: Machine) -> None:
     """)
 
 
-def move_app(machine: Machine, guide: Guide, backend_heading: str = "Write the backend") -> None:
+def move_app(machine: Machine, guide: Guide) -> None:
     """Install the app of building.md as "Move your app" says, and start it as a service."""
-    back_end = guide.block("building.md", backend_heading, "python")
+    back_end = guide.block("building.md", "Write the backend", "python")
     page = guide.block("building.md", "Connect the page", "html")
     machine.write("srv/app/backend.py", back_end.replace("wukong.client", "wukong_client"))
     machine.write("srv/app/static/index.html", page.replace("ws://127.0.0.1:5200", "wss://im.example.com/ws"))
-    machine.write("etc/systemd/system/app.service", _APP_UNIT)
+    machine.write("etc/systemd/system/app.service", guide.block("install.md", "Move your app", "ini"))
     shutil.copy(Path(__file__).with_name("chat.py"), machine.root / "srv/app")
-    machine.run(f"""
-        python3 -m venv /srv/app/venv
-        /srv/app/venv/bin/pip install {" ".join(APP_PACKAGES)} {machine.copy_in(guide.checkout, "laptop")}/sdk
-        useradd --system app
-        mv /var/lib/wukong/backend.env /srv/app/ && chown app /srv/app/backend.env
-        systemctl enable --now app
-    """)
+    machine.copy_in(guide.sdk_wheel, f"app/{guide.sdk_wheel.name}")
+    _, install, start = guide.blocks("install.md", "Move your app")
+    machine.run(install + start)
 
 
 def chat(machine: Machine, *arguments: str) -> None:

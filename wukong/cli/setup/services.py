@@ -10,6 +10,8 @@ from wukong.cli.backup.saved_settings import CONFIG_VARIABLE
 from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.template import render
 from wukong.config import Config
+from wukong.errors import WukongError
+from wukong.util.paths import is_symlink
 
 HOME: Final = Path("/var/lib/wukong")
 """Home of the server's user, and the service's StateDirectory."""
@@ -18,8 +20,21 @@ BACKUP_UNIT: Final = SERVER_UNIT.with_name("wukong-backup.service")
 BACKUP_TIMER: Final = SERVER_UNIT.with_name("wukong-backup.timer")
 BACKUP_SETTINGS: Final = Path("/etc/wukong/backup.env")
 DEFAULT_BACKUPS: Final = Path("/backups")
+_PYTHON: Final = Path("/opt/wukong/bin/python")
+_HOMES: Final = frozenset({"/home", "/root", "/run/user"})
+"""The directories that ProtectHome hides."""
 _FIRST_UNPRIVILEGED_PORT: Final = 1_024
 _LOCAL_URL: Final = r"""=["']?http://(127\.[\d.]+|localhost|\[::1\]):\d+/?["']?\s*$"""
+
+
+def check_python(plan: Plan) -> None:
+    """Refuse a venv whose Python is in a home directory, where uv installs it by default. Raises WukongError."""
+    link = plan.locate(_PYTHON)
+    if is_symlink(link) and any(map((python := link.resolve()).is_relative_to, _HOMES)):
+        raise WukongError(
+            f"the Python of {link.parents[1]} is in a home directory, which the services cannot read: {python}. Set "
+            "UV_PYTHON_INSTALL_DIR, and create the virtual environment again, as in docs/install.md#install-the-command"
+        )
 
 
 def server_directories(config: Config) -> dict[str, Path]:
@@ -129,7 +144,7 @@ def _sandbox_showing(paths: Iterable[Path]) -> dict[str, str]:
     """Return the strictest values of ProtectHome and PrivateTmp that hide none of the paths."""
     parents = {str(parent) for path in paths for parent in (path, *path.parents)}
     return {
-        "protect_home": "read-only" if parents & {"/home", "/root", "/run/user"} else "yes",
+        "protect_home": "read-only" if parents & _HOMES else "yes",
         "private_tmp": "no" if parents & {"/tmp", "/var/tmp"} else "yes",
     }
 
