@@ -2,11 +2,9 @@
 
 import asyncio
 import json
-import os
 import re
 import shutil
 import subprocess
-import sys
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -26,7 +24,6 @@ from wukong.client import connect, text_payload
 from wukong.config import load_config
 from wukong.constants import OPEN_CHANNEL_TYPES, ChannelType
 from wukong.limits import MIB
-from wukong.protocol import native
 
 TOKEN = "an-operator-s-token"
 
@@ -135,29 +132,12 @@ def test_compose_limits_the_channel_types_only_on_request(listed: str, allowed: 
     assert load_config(None, environ, local_defaults=True)[0].wukong.client_channel_types == allowed
 
 
-def test_the_workflow_tests_the_oldest_and_the_newest_python_of_the_readme() -> None:
-    job = yaml.safe_load((ROOT / ".github/workflows/check.yml").read_text())["jobs"]["check"]
-    assert "Python {} to {}".format(*job["strategy"]["matrix"]["python"]) in (ROOT / "README.md").read_text()
-    (step,) = [step for step in job["steps"] if step.get("run") == ".ci/run"]
-    assert step["env"] == {"PYTHON": "python${{ matrix.python }}"}
-
-
 def test_a_release_is_drafted_after_its_checks_and_pushes_nothing_before_it_is_published() -> None:
     jobs = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())["jobs"]
-    assert jobs["check"]["uses"].endswith("check.yml") and {"check", "wheels"} <= set(jobs["release"]["needs"])
+    assert jobs["check"]["uses"].endswith("check.yml") and {"check", "packages"} <= set(jobs["release"]["needs"])
     assert jobs["checked"]["if"] == "github.event_name == 'release'"
     writers = {name: job["needs"] for name, job in jobs.items() if "write" in job.get("permissions", {}).values()}
     assert writers == {"release": jobs["release"]["needs"], "npm": "checked", "image": "checked"}
-
-
-@pytest.mark.parametrize("is_plain", [False, True])
-def test_a_release_refuses_a_package_without_the_compiled_codec(is_plain: bool) -> None:
-    workflow = yaml.safe_load((ROOT / ".github/workflows/release.yml").read_text())
-    assert all("$REQUIRE_CODEC" in str(workflow["jobs"][name]) for name in ("wheels", "image"))
-    environment = {**os.environ, native.PLAIN_ENV: "1"} if is_plain else None
-    command = [sys.executable, "-c", workflow["env"]["REQUIRE_CODEC"]]
-    done = subprocess.run(command, env=environment, capture_output=True, check=False)
-    assert (done.returncode == 0) == (native.codec is not None and not is_plain), done.stderr
 
 
 def test_the_release_publishes_to_npm_without_a_stored_token() -> None:

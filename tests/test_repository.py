@@ -75,19 +75,12 @@ def run_setup(command: str, folder: Path, **variables: str) -> subprocess.Comple
     return subprocess.run(bash, env=environment, capture_output=True, text=True, timeout=60, check=False)
 
 
-def test_setup_says_that_it_compiles_the_codec_if_it_has_cargo(tmp_path: Path) -> None:
-    assert "compiles" not in run_setup("announce_installation runtime", tmp_path).stdout
-    (tmp_path / "cargo").touch(0o755)
-    assert "compiles a faster codec" in run_setup("announce_installation runtime", tmp_path).stdout
-
-
 @pytest.mark.parametrize(
     ("versions", "named", "taken"),
     [
-        ({"python3": (3, 15), "python3.14": (3, 14), "python3.12": (3, 12)}, "", "python3.14"),
-        ({"python3": (3, 12), "python3.14": (3, 14)}, "", "python3.14"),
-        ({"python3": (3, 12), "python3.13": (3, 13)}, "", "python3"),
-        ({"python3": (3, 12), "my python": (3, 11)}, "my python", "my python"),
+        ({"python3": (3, 15), "python3.14": (3, 14)}, "", "python3.14"),
+        ({"python3": (3, 14), "python3.13": (3, 13)}, "", "python3"),
+        ({"python3": (3, 14), "my python": (3, 14)}, "my python", "my python"),
         ({"python3": (3, 9), ".local/bin/python3.14": (3, 14)}, "", ".local/bin/python3.14"),
     ],
 )
@@ -102,9 +95,9 @@ def test_setup_selects_a_supported_python(
     [
         ({"python3": (3, 9)}, ["brew"], "", "Python 3.9", "brew install python@3.14"),
         ({"python3": (3, 15)}, ["uv"], "", "Python 3.15", "uv python install 3.14"),
-        ({"python3": (3, 9)}, ["dnf"], "", "Python 3.9", "sudo dnf install python3.12"),
+        ({"python3": (3, 13)}, ["uv"], "", "Python 3.13", "uv python install 3.14"),
         ({}, [], "", "none", "curl .* && ~/.local/bin/uv python install 3.14"),
-        ({"python3": (3, 12), "old": (3, 9)}, [], "old", "Python 3.9", "unset PYTHON"),
+        ({"python3": (3, 14), "old": (3, 9)}, [], "old", "Python 3.9", "unset PYTHON"),
         ({"old": (3, 9)}, ["uv"], "old", "Python 3.9", "unset PYTHON; uv python install 3.14"),
     ],
 )
@@ -114,7 +107,7 @@ def test_without_a_supported_python_setup_names_the_command_that_fixes_it(
     ended = find_python(tmp_path, versions, *tools, PYTHON=named)
     problem, fix, _ = ended.stderr.splitlines()
     assert (ended.returncode, ended.stdout) == (1, "")
-    assert problem.startswith(f"Wukong needs Python 3.11 to 3.14; found: {found}")
+    assert problem.startswith(f"Wukong needs Python 3.14; found: {found}")
     assert re.fullmatch(command, fix.strip())
 
 
@@ -129,15 +122,6 @@ def test_setup_installs_a_missing_venv_package_for_root_and_names_it_to_others(u
     ended = run_setup(f"{machine} create_venv python .venv", tmp_path)
     assert ended.returncode == (1 if uid else 0), ended.stderr
     assert ("sudo apt install python3.13-venv" in ended.stderr) == (uid != 0)
-
-
-def test_the_scripts_that_test_other_pythons_find_the_downloaded_one(tmp_path: Path) -> None:
-    python = tmp_path / ".python/cpython-3.14.1-linux/bin/python3.14"
-    python.parent.mkdir(parents=True)
-    python.write_text("#!/bin/sh\necho 3.14.01 downloaded")
-    python.chmod(0o755)
-    command = ["bash", "-euc", 'source "$0"; list_pythons', str(ROOT / "scripts/lib/pythons.sh")]
-    assert "downloaded" in subprocess.check_output(command, cwd=tmp_path, text=True, timeout=60).splitlines()
 
 
 def test_the_top_level_of_scripts_has_only_commands() -> None:
@@ -159,15 +143,14 @@ def test_on_a_python_that_is_too_old_the_command_names_a_fix() -> None:
     code = "import sys; sys.version_info = (3, 9); sys.modules['wukong.cli'] = None\n"
     code += "from wukong.__main__ import main; main()"
     ended = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=60, check=False)
-    assert ended.stderr.startswith("wukong: needs Python 3.11 to 3.14") and "`scripts/serve`" in ended.stderr
+    assert ended.stderr.startswith("wukong: needs Python 3.14") and "`scripts/serve`" in ended.stderr
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("missing", "system", "cause"),
     [
-        ("rocksdict", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14, but this is 3.15."),
-        ("zstandard", "sys.version_info = (3, 15)", "the server needs Python 3.11 to 3.14, but this is 3.15."),
+        ("rocksdict", "sys.version_info = (3, 15)", "the server needs Python 3.14, but this is 3.15."),
         ("uvloop", "sys.platform = 'win32'", "need Linux or macOS"),
         ("uvloop", "pass", "again without pip's --no-deps"),
     ],

@@ -37,7 +37,7 @@ if "venv" in sys.argv:
     shutil.copy(sys.argv[0], venv / "bin/python")
     step("venv")
     (venv / "bin/activate").touch()
-elif "sys.version_info <" in sys.argv[-1]:
+elif "!= (3, 14)" in sys.argv[-1]:
     sys.exit(Path(sys.argv[0]).parent.name == "unsupported")
 elif "ensurepip" in sys.argv[-1]:
     step("ensurepip")
@@ -65,8 +65,7 @@ elif "install" in sys.argv:
 @pytest.fixture
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     project = tmp_path / "a clone"
-    inputs = ("pyproject.toml", "requirements.lock", "native/Cargo.toml", "native/src/lib.rs")
-    for name in (*inputs, "scripts/setup", "scripts/docs/requirements.txt"):
+    for name in ("pyproject.toml", "requirements.lock", "scripts/setup", "scripts/docs/requirements.txt"):
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(ROOT / name, project / name)
     (project / "python").write_text(PYTHON)

@@ -1,10 +1,8 @@
 """The wheel: its contents, its locked dependencies, and the build's leftovers."""
 
-import os
 import shutil
 import subprocess
 import sys
-import sysconfig
 from importlib.metadata import distribution
 from pathlib import Path
 from zipfile import ZipFile
@@ -25,25 +23,22 @@ pytestmark = pytest.mark.timeout(400)
 def clone(tmp_path: Path) -> Path:
     for path in files_of_the_project():
         name = path.relative_to(ROOT)
-        if len(name.parts) == 1 or name.parts[0] in ("wukong", "native", "sdk"):
+        if len(name.parts) == 1 or name.parts[0] in ("wukong", "sdk"):
             (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(path, tmp_path / name, follow_symlinks=False)
     return tmp_path
 
 
-def build_without_cargo(project: Path, **variables: str) -> subprocess.CompletedProcess[str]:
+def build_wheel(project: Path) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", project / "dist", project]
-    environment = {**download_environment(), "CARGO": "/missing", **variables}
-    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    return subprocess.run(command, env=download_environment(), capture_output=True, text=True, check=False)
 
 
-def plant_leftovers(project: Path, package: str) -> set[Path]:
-    """Put a module into the build directories that setuptools uses by default, with and without compiled code."""
-    platform = f"lib.{sysconfig.get_platform()}-{sys.implementation.cache_tag}"
-    planted = {project / "build" / folder / package / "stale.py" for folder in ("lib", platform)}
-    for path in planted:
-        path.parent.mkdir(parents=True)
-        path.touch()
+def plant_leftovers(project: Path, package: str) -> Path:
+    """Put a module into the build directory that setuptools uses by default."""
+    planted = project / "build/lib" / package / "stale.py"
+    planted.parent.mkdir(parents=True)
+    planted.touch()
     return planted
 
 
@@ -54,39 +49,23 @@ def test_the_wheel_has_exactly_the_package_and_leaves_nothing_for_the_build_of_a
     planted = plant_leftovers(clone, "wukong")
     (clone / "wukongdata/plugins").mkdir(parents=True)
     (clone / "wukongdata/plugins/private.py").touch()
-    built = build_without_cargo(clone)
+    built = build_wheel(clone)
     assert built.returncode == 0, built.stderr
-    with ZipFile(next(clone.glob("dist/*.whl"))) as wheel:
+    with ZipFile(next(clone.glob("dist/*-py3-none-any.whl"))) as wheel:
         assert {name for name in wheel.namelist() if ".dist-info/" not in name} == package
         for name in ("wukong-client.js", "elements.js", "wukong-media.js"):
             assert wheel.read(f"wukong/static/chat_demo/{name}") == (ROOT / "sdk/js" / name).read_bytes()
-    assert {path for path in (clone / "build").rglob("*") if path.is_file()} == planted
+    assert {path for path in (clone / "build").rglob("*") if path.is_file()} == {planted}
 
 
 @pytest.mark.slow
 @pytest.mark.long
 def test_the_wheel_of_the_sdk_has_no_leftovers(clone: Path) -> None:
     plant_leftovers(clone / "sdk", "wukong_client")
-    built = build_without_cargo(clone / "sdk")
+    built = build_wheel(clone / "sdk")
     assert built.returncode == 0, built.stderr
     with ZipFile(next(clone.glob("sdk/dist/*.whl"))) as wheel:
         assert "wukong_client/stale.py" not in wheel.namelist()
-
-
-@pytest.mark.slow
-@pytest.mark.long
-def test_a_build_that_requires_the_codec_fails_without_cargo(clone: Path) -> None:
-    built = build_without_cargo(clone, WUKONG_REQUIRE_CODEC="1")
-    assert built.returncode != 0 and "/missing" in built.stderr
-
-
-def test_the_script_that_builds_a_wheel_refuses_the_cargo_of_debian_12(tmp_path: Path) -> None:
-    (tmp_path / "cargo").write_text("#!/bin/sh\necho cargo 1.65.0\n")
-    (tmp_path / "cargo").chmod(0o755)
-    environment = {**os.environ, "CARGO": str(tmp_path / "cargo")}
-    ended = subprocess.run([ROOT / "scripts/build-wheel"], env=environment, capture_output=True, text=True, check=False)
-    assert (ended.returncode, ended.stdout) == (1, "")
-    assert "found: cargo 1.65.0" in ended.stderr and "apt install cargo-web" in ended.stderr
 
 
 def test_the_extra_locked_has_the_versions_of_the_lock_file() -> None:

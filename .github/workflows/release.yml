@@ -1,4 +1,4 @@
-# A tag such as v0.3.0 runs all checks, and then drafts a release with the wheels, the other packages and the API's page.
+# A tag such as v0.3.0 runs all checks, and then drafts a release with the wheel, the other packages and the API's page.
 # Publishing the draft pushes the image, and sends the JavaScript package to npm.
 # docs/design/checklists.md says what npm needs once.
 name: release
@@ -12,45 +12,10 @@ on:
 permissions:
   contents: read
 
-env:
-  # Wukong falls back to plain Python if its codec is missing or doesn't load.
-  REQUIRE_CODEC: from wukong.protocol.native import CODEC_KIND; assert CODEC_KIND == "compiled", "the codec is not compiled"
-
 jobs:
   check:
     if: github.event_name == 'push'
     uses: ./.github/workflows/check.yml
-
-  wheels:
-    if: github.event_name == 'push'
-    strategy:
-      matrix:
-        # Debian 12, because a codec that is built on a newer system may need a newer C library than a server has.
-        include:
-          - { os: ubuntu-latest, container: "rust:1-bookworm" }
-          - { os: ubuntu-24.04-arm, container: "rust:1-bookworm" }
-          - { os: macos-latest, container: "" }
-    runs-on: ${{ matrix.os }}
-    container: ${{ matrix.container }}
-    timeout-minutes: 30
-    steps:
-      - uses: actions/checkout@v7
-      - if: matrix.container
-        run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
-      - if: ${{ !matrix.container }}
-        uses: actions/setup-python@v7
-        with:
-          python-version: "3.14"
-      - run: scripts/build-wheel
-      - name: Check that the wheel has the tag's version and the compiled codec
-        run: |
-          python3 -m venv installed
-          installed/bin/pip install --no-deps dist/wukong_im-"${GITHUB_REF_NAME#v}"-*.whl
-          installed/bin/python -I -c "$REQUIRE_CODEC"
-      - uses: actions/upload-artifact@v7
-        with:
-          name: packages-${{ matrix.os }}
-          path: dist
 
   packages:
     if: github.event_name == 'push'
@@ -63,19 +28,21 @@ jobs:
           python-version: "3.14"
       - run: |
           pip install build
-          python -m build --sdist --outdir dist
+          python -m build --outdir dist
           python -m build --outdir dist sdk
+          # The wheel must have the tag's version.
+          test -f "dist/wukong_im-${GITHUB_REF_NAME#v}-py3-none-any.whl"
           # npm accepts a package from a workflow only if the package names the workflow's repository.
           (cd sdk/js && npm pkg set repository.type=git "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git" repository.directory=sdk/js)
           npm pack --pack-destination dist ./sdk/js
           scripts/generate-api-docs dist/api.html
       - uses: actions/upload-artifact@v7
         with:
-          name: packages-source
+          name: packages
           path: dist
 
   release:
-    needs: [check, wheels, packages]
+    needs: [check, packages]
     runs-on: ubuntu-latest
     timeout-minutes: 10
     permissions:
@@ -83,9 +50,8 @@ jobs:
     steps:
       - uses: actions/download-artifact@v8
         with:
-          pattern: packages-* # not what the checks may upload
+          name: packages # not what the checks may upload
           path: dist
-          merge-multiple: true
       - run: gh release create "$GITHUB_REF_NAME" --draft --generate-notes --repo "$GITHUB_REPOSITORY" dist/*
         env:
           GH_TOKEN: ${{ github.token }}
@@ -144,12 +110,6 @@ jobs:
       - uses: actions/checkout@v7
       - uses: docker/setup-qemu-action@v4
       - uses: docker/setup-buildx-action@v4
-      - name: Check that the images have the compiled codec
-        run: |
-          for platform in linux/amd64 linux/arm64; do
-            docker buildx build --platform "$platform" --load --tag wukong .
-            docker run --rm --platform "$platform" --entrypoint /opt/wukong/bin/python wukong -c "$REQUIRE_CODEC"
-          done
       - uses: docker/login-action@v4
         with:
           registry: ghcr.io

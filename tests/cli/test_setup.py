@@ -252,6 +252,22 @@ def test_a_main_file_that_already_serves_wukong_stays(machine: Machine) -> None:
     assert result["changed"] == [] and "already serves Wukong" in result["notes"][0]
 
 
+@pytest.mark.parametrize("options", [(), ("--update",), ("--only", "backup"), ("--restore", "backup.env")])
+def test_a_python_in_a_home_directory_is_refused(machine: Machine, options: tuple[str, ...]) -> None:
+    (python := machine.root / "opt/wukong/bin/python").parent.mkdir(parents=True)
+    python.symlink_to("/home/op/.local/share/uv/python/cpython-3.14/bin/python3.14")
+    refused = machine.run("--yes", *options)
+    assert refused.exit_code == 1 and "UV_PYTHON_INSTALL_DIR" in refused.stderr
+    assert not (machine.root / "etc").exists()
+
+
+def test_an_update_reports_units_that_it_cannot_reach(machine: Machine) -> None:
+    (folder := machine.root / Path(UNIT).parent).parent.mkdir(parents=True)
+    folder.symlink_to(folder.name)
+    failed = machine.run("--update", "--yes")
+    assert failed.exit_code != 0 and "wukong.service" in failed.stderr
+
+
 def test_it_shows_what_differs_and_changes_nothing_unasked(machine: Machine) -> None:
     machine.write(MAIN, DISTRIBUTION_MAIN)
     refused, dry = machine.run(), machine.run("--dry-run", "--yes")

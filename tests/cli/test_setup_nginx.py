@@ -271,10 +271,9 @@ def test_a_configuration_that_was_already_broken_is_left_alone(server: Server) -
     assert "already fails" in error and f"{OTHER}:2" in error
 
 
-def test_a_missing_main_file_is_written(server: Server) -> None:
+def test_a_missing_main_file_is_a_broken_configuration(server: Server) -> None:
     (server.directory / "nginx.conf").unlink()
-    planned = json.loads(server.set_up("--dry-run", "--json").stdout)["changed"]
-    assert {str(server.directory / name) for name in ("nginx.conf", SITE)} <= set(planned)
+    assert "already fails" in server.fail()
 
 
 @pytest.mark.parametrize("name", ["IM.Example.com", "*.example.com", ".im.example.com", "im.*", "'~^(?<a>i\\w{1})\\.'"])

@@ -192,6 +192,26 @@ def test_a_missing_configuration_file_is_left_out_only_on_request(root: Path, va
     assert ("--config" in start(root, Case("", OLD, "", options=options)).command) == is_passed
 
 
+@pytest.mark.parametrize(
+    "case",
+    [
+        Case("named", OLD, "", options=["--config=/closed/wk.yaml", "--ignoreMissingConfig=true"]),
+        Case("shared", OLD, "", environ={"WUKONG_SHARED_CONFIG": "/closed/wk.yaml"}),
+    ],
+    ids=lambda case: case.what,
+)
+def test_an_unreachable_configuration_file_is_not_taken_for_a_missing_one(root: Path, case: Case) -> None:
+    (root / "closed").symlink_to("closed")  # unlike a mode, a loop also stops root
+    with pytest.raises(StartRefused, match=r"cannot read .*closed/wk.yaml"):
+        start(root, case)
+
+
+def test_a_volume_that_may_hide_data_is_preferred_to_an_empty_one(root: Path) -> None:
+    (closed := root / "root/wukongim/data").parent.mkdir(parents=True)
+    closed.symlink_to(closed.name)
+    assert start(root, Case("", {**OLD, **OURS}, "")).data_dir == closed
+
+
 def test_configuration_errors_are_left_to_the_server(root: Path) -> None:
     started = start(root, Case("", OLD, "", environ={"WK_HTTPADDR": "nonsense"}))
     assert started.data_dir is None

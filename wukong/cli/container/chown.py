@@ -13,6 +13,7 @@ from pathlib import Path
 
 from wukong.cli.container.storage import has_server_files
 from wukong.store import wukongim_data
+from wukong.util import paths
 
 
 def make_reachable(directory: Path) -> None:
@@ -22,7 +23,7 @@ def make_reachable(directory: Path) -> None:
     """
     for path in (*reversed(directory.parents), directory):
         # os.access checks the real user, which is the caller.
-        if path.exists() and not os.access(path, os.X_OK):
+        if paths.exists(path) and not os.access(path, os.X_OK):
             path.chmod(path.stat().st_mode | 0o001)
 
 
@@ -31,7 +32,7 @@ def chown_data_directory(directory: Path, user: int, group: int) -> None:
 
     Files in it change their owner only if they are this server's data. Raises OSError.
     """
-    missing = [path for path in (directory, *directory.parents) if not path.exists()]
+    missing = [path for path in (directory, *directory.parents) if not paths.exists(path)]
     for path in reversed(missing):
         path.mkdir(mode=0o700)
         os.chown(path, user, group)
@@ -40,9 +41,8 @@ def chown_data_directory(directory: Path, user: int, group: int) -> None:
         os.chown(directory, user, group)
     if has_server_files(directory):
         # Data of this server, written by another user or copied here.
-        for parent, directories, files in os.walk(directory):
-            for name in (*directories, *files):
-                os.chown(Path(parent, name), user, group, follow_symlinks=False)
+        for path in paths.list_tree(directory):
+            os.chown(path, user, group, follow_symlinks=False)
 
 
 def main() -> int:

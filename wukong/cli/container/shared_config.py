@@ -15,6 +15,7 @@ from wukong.config.keys import environment_name
 from wukong.config.sources import DEFAULT_PREFIX, collect_settings
 from wukong.config.values import is_loopback_url
 from wukong.errors import ConfigError
+from wukong.util import paths
 
 PATH_VARIABLE: Final = "WUKONG_SHARED_CONFIG"
 _REPLACED_KEYS: Final = ("rootDir", "httpAddr", "addr", "wsAddr", "manager.addr", "wukong.files.addr")
@@ -23,8 +24,12 @@ _REPLACED_KEYS: Final = ("rootDir", "httpAddr", "addr", "wsAddr", "manager.addr"
 def find_file(environ: Mapping[str, str]) -> Path | None:
     """Return the shared configuration; None if it is missing or empty, as Compose leaves it without WUKONG_CONFIG."""
     path = environ.get(PATH_VARIABLE, "")
-    # The server reports a directory, which Docker creates in place of a file that is missing on the host.
-    return Path(path) if os.path.isdir(path) or (os.path.isfile(path) and os.path.getsize(path)) else None
+    try:
+        # The server reports a directory, which Docker creates in place of a file that is missing on the host.
+        is_in_use = paths.is_dir(path) or (paths.is_file(path) and os.path.getsize(path) > 0)
+    except OSError:
+        is_in_use = True  # the start reports that it cannot read the file
+    return Path(path) if is_in_use else None
 
 
 def adapt_environment(file: Path, environ: Mapping[str, str]) -> dict[str, str]:

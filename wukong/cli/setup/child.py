@@ -13,7 +13,7 @@ import threading
 import traceback
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, BinaryIO, Final, NoReturn, TypeVar
+from typing import Any, BinaryIO, Final, NoReturn
 
 import msgspec
 
@@ -21,9 +21,9 @@ from wukong.cli.common.output import EXIT_USAGE, explain_error, with_details
 from wukong.cli.common.progress import progress
 from wukong.errors import WukongError
 from wukong.limits import MIB
+from wukong.util import paths
 from wukong.util.printable import printable
 
-T = TypeVar("T")
 _SERVICE_PATH: Final = "/opt/wukong/bin:/usr/local/bin:/usr/bin"
 _MARK: Final = b"\0"
 """Begins a line with a message. All other lines are the output of the child's programs, such as restic."""
@@ -57,7 +57,7 @@ class Child:
     def __init__(self, user: pwd.struct_passwd | None, home: Path) -> None:
         self._user, self._home = user, home
 
-    def run(self, step: Callable[[], T], result_type: type[T]) -> T:
+    def run[T](self, step: Callable[[], T], result_type: type[T]) -> T:
         """Return the result of a step, or raise its error. The child ends with this process, even if that is killed."""
         sys.stdout.flush()
         (reader, writer), (lifeline, parent_end) = os.pipe(), os.pipe()
@@ -78,7 +78,7 @@ class Child:
         if self._user is None:
             return path.read_bytes()
         path, uid = path.absolute(), self._user.pw_uid
-        if path.is_symlink() or any(each.is_symlink() or each.stat().st_uid == uid for each in path.parents):
+        if paths.is_symlink(path) or any(paths.is_symlink(each) or each.stat().st_uid == uid for each in path.parents):
             return self.run(path.read_bytes, bytes)
         # In /tmp, the file's owner could replace it with a link.
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW), "rb") as file:

@@ -17,6 +17,7 @@ from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.template import render
 from wukong.config import Config
 from wukong.errors import WukongError
+from wukong.util import paths
 
 DIRECTORY: Final = Path("/etc/nginx")
 KERNEL_SETTINGS: Final = Path("/etc/sysctl.d/30-wukong.conf")
@@ -94,32 +95,31 @@ def _find_usable_nginx(plan: Plan) -> Nginx | None:
 
 
 def _read_files(plan: Plan, nginx: Nginx | None) -> Files:
-    """Read the files that `nginx -T` lists, or without that list all files in the directory of nginx."""
-    main, paths = DIRECTORY / "nginx.conf", list[Path]()
-    if nginx is not None:
-        verdict = nginx.test()
-        main, paths = verdict.main_file or main, verdict.files
-        # A missing main file is no obstacle: the upgrade from 0.8 moves it away to get a new one.
-        if verdict.error and (verdict.main_file is None or os.path.lexists(main)):
-            raise AlreadyBroken(verdict.error)
-    if not paths:
-        paths = [main.parent / name for name in glob.glob("**", root_dir=plan.locate(main.parent), recursive=True)]
+    """Read the files that `nginx -T` lists, or without nginx all files in its directory."""
+    main = DIRECTORY / "nginx.conf"
+    if nginx is None:
+        names = glob.glob("**", root_dir=plan.locate(DIRECTORY), recursive=True)  # ignores errors: as below
+        listed = [DIRECTORY / name for name in names]
+    elif (verdict := nginx.test()).error:
+        raise AlreadyBroken(verdict.error)
+    else:
+        main, listed = verdict.main_file or main, verdict.files
     texts = {}
-    for path in paths:
+    for path in listed:
         # Directories, and private keys in a dry run by another user.
         with suppress(OSError):
             if (text := plan.read(_follow_link(plan, path))) is not None:
                 texts[Path(os.path.normpath(path))] = text
     files = Files(main, texts)
     if main not in texts:
-        files.write(main, site.render_main().replace(str(DIRECTORY), str(main.parent)))
+        files.write(main, site.render_main())
     return files
 
 
 def _follow_link(plan: Plan, path: Path) -> Path:
     """Below another root, return the target of an absolute link, which would otherwise lead to this machine's file."""
     link = plan.locate(path)
-    if plan.is_for_this_machine or not link.is_symlink() or link.resolve().is_relative_to(plan.root.resolve()):
+    if plan.is_for_this_machine or not paths.is_symlink(link) or link.resolve().is_relative_to(plan.root.resolve()):
         return path
     return Path(os.path.normpath(path.parent / link.readlink()))
 
@@ -145,7 +145,10 @@ def _find_certificate(plan: Plan, configuration: Directive, site_file: Path, hos
     ]
     certbot = CERTBOT_DIRECTORY / host / "fullchain.pem", CERTBOT_DIRECTORY / host / "privkey.pem"
     pairs = *installed, own_certificate(directory, host), certbot
-    return next((pair for pair in pairs if os.path.exists(plan.locate(pair[0]))), None)
+    for pair in pairs:
+        if os.path.exists(plan.locate(pair[0])):  # ignores errors: only root may enter certbot's directory
+            return pair
+    return None
 
 
 def own_certificate(directory: Path, host: str) -> tuple[Path, Path]:

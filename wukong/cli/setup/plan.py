@@ -16,6 +16,7 @@ from typing import Final, NamedTuple
 
 from wukong.cli.common.output import confirm, os_errors_at, warn
 from wukong.errors import WukongError
+from wukong.util import paths
 from wukong.util.process import sync_file
 
 USER: Final = "wukong"
@@ -84,7 +85,7 @@ class Plan:
         if old == text:
             self.unchanged.append(target)
             return
-        if target.is_symlink() and target.resolve() == Path(os.devnull):
+        if paths.is_symlink(target) and target.resolve() == Path(os.devnull):
             raise WukongError(
                 f"{target} is masked; run `systemctl unmask {target.name}`, or use --only to install only the other "
                 "parts"
@@ -97,8 +98,8 @@ class Plan:
 
         setting: the one that specifies the directory, unless root has chosen it."""
         target, difference = self.locate(path), ""
-        if (real := Path(os.path.realpath(target))).exists():
-            if not real.is_dir():
+        if paths.exists(real := Path(os.path.realpath(target))):
+            if not paths.is_dir(real):
                 raise WukongError(f"{target} is not a directory; move it, or specify another path")
             if (owner := self._find_owner()) is None or real.stat().st_uid == owner.pw_uid:
                 return
@@ -169,10 +170,10 @@ def _apply_reversibly(change: Change, undo: ExitStack) -> None:
     path = change.path.resolve()
     with os_errors_at(change.path):
         for parent in reversed(path.parents):
-            if not parent.exists():
+            if not paths.exists(parent):
                 parent.mkdir()
                 undo.callback(parent.rmdir)
-        old = path.read_bytes().decode(errors="surrogateescape") if path.exists() else None
+        old = path.read_bytes().decode(errors="surrogateescape") if paths.exists(path) else None
         _apply(change, None)
     undo.callback(path.unlink if old is None else partial(_apply, change._replace(text=old), None))
 
@@ -183,7 +184,7 @@ def _follow_own_links(path: Path, links: tuple[Path, ...] = ()) -> Path:
     links: those that have led to this path."""
     real = Path("/")
     for name in path.absolute().parts:
-        if not (real := Path(os.path.normpath(real / name))).is_symlink():
+        if not paths.is_symlink(real := Path(os.path.normpath(real / name))):
             continue
         if real.lstat().st_uid not in (0, os.geteuid()):
             raise WukongError(
@@ -217,7 +218,7 @@ def _apply(change: Change, owner: pwd.struct_passwd | None) -> None:
         _make_directory(path, owner)
         return
     path.parent.mkdir(parents=True, exist_ok=True)
-    old = path.stat() if path.exists() else None
+    old = path.stat() if paths.exists(path) else None
     usual_mode = stat.S_IMODE(old.st_mode) if old else 0o644
     temporary = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
     try:

@@ -13,6 +13,7 @@ from wukong.cli.setup import nginx, nginx_site
 from wukong.cli.setup.plan import USER, Plan
 from wukong.cli.setup.services import HOME
 from wukong.config import Config
+from wukong.util import paths
 from wukong.util.printable import printable
 
 SAVED_FOLDER: Final = Path("/etc/wukong-restore")
@@ -43,7 +44,11 @@ def list_lacking(plan: Plan, config: Config, settings: Mapping[str, bytes]) -> l
     if host := _find_host(config):
         # The next steps get a new certificate, and a copy of the old one would be in certbot's way.
         needed = {path: why for path, why in needed.items() if Path(path).parent != nginx.CERTBOT_DIRECTORY / host}
-    lacking = [f"{path} ({why})" for path, why in needed.items() if not os.path.exists(plan.locate(Path("/", path)))]
+    lacking = [
+        f"{path} ({why})"
+        for path, why in needed.items()
+        if not os.path.exists(plan.locate(Path("/", path)))  # ignores errors: an unreachable file is listed too
+    ]
     lacking += [f"the plugin {hook.plugin} (wukong.beforeSend)" for hook in config.wukong.pre_send_hooks if hook.plugin]
     heading = ["The settings need these files, which the backup doesn't contain:"] if lacking else []
     return heading + [f"  {printable(each)}" for each in lacking]
@@ -116,7 +121,7 @@ def _list_nginx_steps(plan: Plan, host: str, sites: list[str]) -> list[Step]:
         f"certbot certonly --webroot -w /var/www/html -d {shlex.quote(host)} --deploy-hook 'systemctl reload nginx'"
     )
     certificate, key = nginx.own_certificate(nginx.DIRECTORY, host)
-    has_own_certificate = plan.locate(certificate).exists()
+    has_own_certificate = paths.exists(plan.locate(certificate))
     commands = [certbot] * (not has_own_certificate) + ["wukong setup --only nginx"]
     alternative = "" if has_own_certificate else f" Instead of certbot, you can provide {certificate} and {key}."
     text = (

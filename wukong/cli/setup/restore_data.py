@@ -31,6 +31,7 @@ from wukong.config import Config
 from wukong.errors import DataError
 from wukong.files.store import OWNER_NAME
 from wukong.store import datadir
+from wukong.util import paths
 
 _UNFINISHED_NAMES: Final = {"store", "wal", "node.tmp", "lock"}
 """What a killed restore leaves in the data directory, and a server that has then refused to start."""
@@ -100,8 +101,8 @@ class DataRestore:
 
     def _find_attempt(self) -> _Attempt:
         """Return the earlier attempt that this run continues, or a new one. Refuses any other data."""
-        names = set(os.listdir(self.data_dir)) - {LOST_AND_FOUND} if self.data_dir.exists() else set()
-        earlier = msgspec.json.decode(self._record.read_bytes(), type=_Attempt) if self._record.exists() else None
+        names = set(os.listdir(self.data_dir)) - {LOST_AND_FOUND} if paths.exists(self.data_dir) else set()
+        earlier = msgspec.json.decode(self._record.read_bytes(), type=_Attempt) if paths.exists(self._record) else None
         if earlier and earlier.data_dir == str(self.data_dir):
             if not earlier.is_finished and names <= _UNFINISHED_NAMES:
                 return earlier
@@ -119,7 +120,7 @@ class DataRestore:
             difference = "from other backups"
         elif info and info.node_id != self._config.cluster.node_id:
             difference = "for another cluster.nodeId"
-        elif self.files_dir and not (self.files_dir / OWNER_NAME).exists():
+        elif self.files_dir and not paths.exists(self.files_dir / OWNER_NAME):
             difference = f"without the uploaded files in {self.files_dir}"
         else:
             return
@@ -129,7 +130,7 @@ class DataRestore:
 
     def _delete_unfinished(self) -> None:
         for path in (self.data_dir / name for name in _UNFINISHED_NAMES):
-            if path.is_dir():
+            if paths.is_dir(path):
                 shutil.rmtree(path)
             path.unlink(missing_ok=True)
 
@@ -179,7 +180,7 @@ def write_settings(config_file: Path, content: bytes, config: Config) -> list[st
     variables = "".join(f"{name}={shlex.quote(value)}\n" for name, value in secrets.items() if value)
     files = {config_file: content} | ({config_file.with_name("backend.env"): variables.encode()} if variables else {})
     for path, data in files.items():
-        if path.exists() and path.read_bytes() != data:
+        if paths.exists(path) and path.read_bytes() != data:
             warn(f"the previous {path.name} was kept as {path.rename(f'{path}.old-{int(time.time())}')}")
         # This also replaces an identical file, which others may be able to read.
         with os_errors_at(path):

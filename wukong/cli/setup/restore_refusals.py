@@ -12,6 +12,7 @@ from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.services import BACKUP_TIMER, SERVER_UNIT
 from wukong.config import Config
 from wukong.errors import WukongError
+from wukong.util import paths
 
 WRITTEN_PROCEDURE: Final = '"Recover by hand" in docs/restoring.md'
 
@@ -27,7 +28,7 @@ class Refusal(WukongError):
 def check_machine(plan: Plan) -> None:
     """Refuse a machine on which a reboot or the first start would let clients in."""
     for unit in (SERVER_UNIT, BACKUP_TIMER):
-        if any(unit.name == each.name for each in plan.locate(unit.parent).glob("*.wants/*")):
+        if any(paths.list_dir(wants, unit.name) for wants in paths.list_dir(plan.locate(unit.parent), "*.wants")):
             raise Refusal(f"{unit.name} is enabled on this machine")
     files = read_system_files(plan.root, [])
     if sites := [name for name in NGINX_FILES if name in files]:

@@ -11,7 +11,7 @@ from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.template import render
 from wukong.config import Config
 from wukong.errors import WukongError
-from wukong.util.paths import is_symlink
+from wukong.util import paths
 
 HOME: Final = Path("/var/lib/wukong")
 """Home of the server's user, and the service's StateDirectory."""
@@ -30,7 +30,7 @@ _LOCAL_URL: Final = r"""=["']?http://(127\.[\d.]+|localhost|\[::1\]):\d+/?["']?\
 def check_python(plan: Plan) -> None:
     """Refuse a venv whose Python is in a home directory, where uv installs it by default. Raises WukongError."""
     link = plan.locate(_PYTHON)
-    if is_symlink(link) and any(map((python := link.resolve()).is_relative_to, _HOMES)):
+    if paths.is_symlink(link) and any(map((python := link.resolve()).is_relative_to, _HOMES)):
         raise WukongError(
             f"the Python of {link.parents[1]} is in a home directory, which the services cannot read: {python}. Set "
             "UV_PYTHON_INSTALL_DIR, and create the virtual environment again, as in docs/install.md#install-the-command"
@@ -41,9 +41,9 @@ def server_directories(config: Config) -> dict[str, Path]:
     """Return the directories outside HOME to which the server writes, by key, without those inside another."""
     # Operators can install plugins into rootDir at any time. The directory of their socket belongs to others too.
     named = config.written_directories() | {"rootDir": _check_path("rootDir", config.root_dir)}
-    paths = {key: _check_path(key, path) for key, path in named.items() if key != "plugin.socketPath"}
+    checked = {key: _check_path(key, path) for key, path in named.items() if key != "plugin.socketPath"}
     found: dict[str, Path] = {}
-    for key, path in sorted(paths.items(), key=lambda item: item[1]):
+    for key, path in sorted(checked.items(), key=lambda item: item[1]):
         if not any(map(path.is_relative_to, (HOME, *found.values()))):
             found[key] = path
     return found
@@ -140,9 +140,9 @@ def _assigns(line: str, assignment: str) -> bool:
         return False
 
 
-def _sandbox_showing(paths: Iterable[Path]) -> dict[str, str]:
+def _sandbox_showing(needed: Iterable[Path]) -> dict[str, str]:
     """Return the strictest values of ProtectHome and PrivateTmp that hide none of the paths."""
-    parents = {str(parent) for path in paths for parent in (path, *path.parents)}
+    parents = {str(parent) for path in needed for parent in (path, *path.parents)}
     return {
         "protect_home": "read-only" if parents & _HOMES else "yes",
         "private_tmp": "no" if parents & {"/tmp", "/var/tmp"} else "yes",
