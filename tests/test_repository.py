@@ -202,9 +202,8 @@ def test_the_lock_file_has_exactly_what_the_project_needs() -> None:
     require_locked_versions()
     locked = read_locked_versions()
     extras = {name: rows for name, rows in PROJECT["optional-dependencies"].items() if name != "locked"}
-    waiting = [
-        Requirement(line) for line in [*PROJECT["dependencies"], *(line for rows in extras.values() for line in rows)]
-    ]
+    direct = map(Requirement, [*PROJECT["dependencies"], *(line for rows in extras.values() for line in rows)])
+    waiting = [row for row in direct if not row.marker or row.marker.evaluate()]
     needed = set()
     while waiting:
         wanted = waiting.pop()

@@ -98,7 +98,9 @@ class Plan:
 
         setting: the one that specifies the directory, unless root has chosen it."""
         target, difference = self.locate(path), ""
-        if paths.exists(real := Path(os.path.realpath(target))):
+        real = Path(os.path.realpath(target))
+        # Only a loop resolves to a link.
+        if not paths.is_symlink(real) and paths.exists(real):
             if not paths.is_dir(real):
                 raise WukongError(f"{target} is not a directory; move it, or specify another path")
             if (owner := self._find_owner()) is None or real.stat().st_uid == owner.pw_uid:
