@@ -1,6 +1,6 @@
 """What calls over the connection cost the server, and what a flood of them costs other users.
 
-    python -m benchmarks.calls --against 4b38d538
+    python -m benchmarks.calls [--against COMMIT]
 
 The first row is the CPU time of all processes of a server for one reaction in a large group that 100 clients have open.
 It is compared with the routes that a back end uses for the same purpose, on the other commit or else on this checkout.

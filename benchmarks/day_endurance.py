@@ -22,7 +22,7 @@ from benchmarks.day_site import Clients, Job, run_jobs
 from benchmarks.large_site.folder import STORE
 from benchmarks.large_site.nodes import Node, running
 from benchmarks.large_site.timings import in_background
-from benchmarks.servers import ROOT, SERVE, WORKER_MODULES, Nodes, Server, write_configs
+from benchmarks.servers import ROOT, SERVE, WORKER_MODULE, Nodes, Server, write_configs
 from benchmarks.settling import wait_for_wukong
 from tests.support.ports import free_ports
 from wukong.constants import GROUP, PERSON
@@ -132,7 +132,7 @@ class Endurance:
             yield f"{node.config.id} core {core.pid}", core
             for child in core.children():
                 with suppress(psutil.NoSuchProcess):
-                    role = "worker" if WORKER_MODULES.intersection(child.cmdline()) else "search"
+                    role = "worker" if WORKER_MODULE in child.cmdline() else "search"
                     yield f"{node.config.id} {role} {child.pid}", child
 
     def _record(self, cycle: int, elapsed_s: float) -> None:

@@ -8,7 +8,8 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from wukong.channel.commands import SendMessage
+from wukong.channel.commands import RaiseFormat, SendMessage
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.node.node import Node
@@ -78,6 +79,8 @@ async def running_replica() -> AsyncIterator[Replica]:
         try:
             await replica.runtime.ready()
             await replica.node.go_live()
+            for slot in range(len(replica.node.states)):
+                await replica.node.execute(slot, RaiseFormat(NEWEST_FORMAT))
             yield replica
         finally:
             replica.node.close()

@@ -18,25 +18,16 @@ from tests.support.released import NEWEST, released_program
 from tests.support.server import ROOT
 
 SHORT_OPTIONS = {
-    "catching_up": "--messages 100 --down-s 0 --rate 50 --pairs 2 --window-s 0.4",
     "counts": "--only history --unit stacks --cold --details 3",
     "day": "--scale 0.005 --rounds 1 --only day --calls",
-    "edits": "--edits 200 --repeat 1",
-    "elements": "--messages 100 --rounds 1",
     "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2 --sdk-kills 1 --sdk-freezes 0 --receivers 1",
-    "file_backups": "--files 50 --new-files 2",
     "files": "--mib 0.1 --transfers 2 --idle-s 0.2",
-    "growth": "--messages 2000 --members 100 --repeat 1",
     "in_turns": "--rounds 1 --only then,16,500",
-    "long_lists": "--chats 300 --members 200 --rounds 1 --seconds 0.3",
     "peak_hour": "1x1 --scale 0.005 --rounds 1 --user-days 2 --slow-down 2",
     "photo_preparation": "--photos 2 --megapixels 3",
-    "receipts": "--members 20 --messages 100 --repeat 2",
     "reconnects": "move --clients 3 --rounds 1",
     "recovery": "--stored-mb 0.3 --changed-mb 0.3",
-    "restart": "--messages 3000 --repeat 1",
     "search": "--messages 500 --repeat 1",
-    "slow_link": "--chats 20 --kbits 1000 --delay-ms 10",
     "slow_media": "--megapixels 2.5 --up-kbits 20000 --down-kbits 20000 --delay-ms 5 --break-s 1.5 --voice-s 1",
     "store_bytes": "--chats 20",
 }
@@ -124,7 +115,7 @@ def test_every_documented_benchmark_is_run_here() -> None:
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", SHORT_OPTIONS)
 def test_a_benchmark_runs_and_prints_numbers(name: str) -> None:
-    if name in ("elements", "failover", "photo_preparation", "slow_media"):
+    if name in ("failover", "photo_preparation", "slow_media"):
         chromium_path()
     command = [sys.executable, "-m", f"benchmarks.{name}", *SHORT_OPTIONS[name].split()]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

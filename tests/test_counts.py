@@ -35,7 +35,7 @@ def test_a_changed_cost_fails_with_its_function_until_it_is_recorded(
     # Real runs would take minutes.
     monkeypatch.setattr(recorded, "measure", lambda *_: results_with(decode=100))
     monkeypatch.setattr(recorded, "measure_commit", lambda *_: results_with(decode=100))
-    monkeypatch.setattr(recorded, "FOLDER", tmp_path)
+    monkeypatch.setattr(recorded, "FIGURES_PATH", tmp_path / "3.14.json")
     monkeypatch.setattr(recorded, "ROOT", tmp_path)
     assert recorded.check() == recorded.NO_FIGURES_STATUS
     assert "has no figures" in capsys.readouterr().out
@@ -56,7 +56,7 @@ def test_a_changed_cost_fails_with_its_function_until_it_is_recorded(
 
     recorded.record("Pings are validated")
     assert recorded.check() == 0
-    assert all("Pings are validated" in path.read_text() for path in tmp_path.glob("*.json"))
+    assert "Pings are validated" in recorded.FIGURES_PATH.read_text()
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ def show_costs(plan: Plan, options: argparse.Namespace) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add, usual = parser.add_argument, Plan()
-    add("--against", metavar="COMMIT", help="another commit of this repository, from 0.6 on")
+    add("--against", metavar="COMMIT", help="another commit of this repository, from 0.16 on")
     add("--only", type=parse_cases, default=usual.cases, help=f"cases, separated by commas: {', '.join(CASES)}")
     add("--unit", choices=get_args(Unit), default=usual.unit, help=UNITS_HELP)
     add("--nodes", type=int, choices=(1, 3), default=usual.nodes_count)

@@ -12,16 +12,11 @@ from typing import Any
 from benchmarks.counts.lockstep import Steps
 from benchmarks.counts.network import Network
 from benchmarks.day_mix import PHONE
+from wukong.client.connection.wire import ClientProtocol, Received
 from wukong.constants import GROUP, LEVEL_MASTER, LEVEL_SLAVE, RED_DOT
 from wukong.protocol.crypto import ClientHandshake
 from wukong.protocol.json_stream import JsonSplitter
 from wukong.protocol.packets import Connack, Send, Sendack
-
-try:
-    from wukong.client.connection.wire import ClientProtocol, Received
-except ModuleNotFoundError:
-    # With --against, this runs in the other commit. Up to 0.7, the module is here.
-    from wukong.client.wire import ClientProtocol, Received  # type: ignore[import-not-found, no-redef]
 
 _SUCCESS = 1
 _HANDSHAKE = ClientHandshake()

@@ -56,7 +56,7 @@ class Reads:
         self._counts = defaultdict[str, float](float)
         self._is_on = False
         self._observe("get", self._count_look_up)
-        self._observe("get_many", lambda keys, rows: list(map(self._count_look_up, keys, rows)))
+        self._observe("get_many", lambda keys, rows: list(map(self._count_look_up, keys, rows, strict=True)))
         self._observe("scan", lambda start, _: self._count(start, "scan"))
         self._observe("first_keys", self._count_seeks)
 

@@ -3,23 +3,18 @@
 import subprocess
 import sys
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 
 import msgspec
-from wukong.protocol.native import CODEC_KIND
 
 from benchmarks.counts.plan import Plan, Results
 from benchmarks.counts.report import format_details
 from benchmarks.counts.runner import RunError, measure, measure_commit
 from benchmarks.servers import ROOT
 
-FOLDER = Path(__file__).with_name("figures")
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 """Without the patch release, which changes a case by about 0.2 %."""
-CODECS = sorted({CODEC_KIND, "plain"})
-"""The codecs that this installation can run."""
+FIGURES_PATH = Path(__file__).with_name("figures") / f"{PYTHON}.json"
 TOLERANCE = 0.02
 DETAILS_COUNT = 8
 RECORD_COMMAND = '.venv/bin/python -m benchmarks.counts --record "REASON"'
@@ -30,43 +25,37 @@ Figures = dict[str, float]
 
 
 class Record(msgspec.Struct):
-    """The file of one Python version and codec. reason: why it has last changed."""
+    """The file of one Python version. reason: why it has last changed."""
 
     reason: str
     figures: Figures
 
 
 def record(reason: str) -> None:
-    """Write the figures of this Python, for each codec that it can run."""
-    for codec, results in _measure_codecs().items():
-        text = msgspec.json.format(msgspec.json.encode(Record(reason, _figures_of(results))))
-        _path_of(codec).write_bytes(text + b"\n")
-        print(f"Wrote {_path_of(codec)}. Commit it with the change.")
-    if "compiled" not in CODECS:
-        print("The compiled codec's figures are not updated. That needs a .venv made with cargo, and no WUKONG_PLAIN.")
+    """Write the figures of this Python."""
+    text = msgspec.json.format(msgspec.json.encode(Record(reason, _figures_of(measure(Plan())))))
+    FIGURES_PATH.write_bytes(text + b"\n")
+    print(f"Wrote {FIGURES_PATH}. Commit it with the change.")
 
 
 def check() -> int:
-    """Compare each codec's figures with the recorded ones, and print the outcome. Returns the exit status."""
-    if missing := [codec for codec in CODECS if not _path_of(codec).exists()]:
-        known = ", ".join(sorted(path.stem for path in FOLDER.glob("*.json"))) or "none"
-        print(f"Costs are not compared: Python {PYTHON} with the {missing[0]} codec has no figures (found: {known}).")
+    """Compare this checkout's figures with the recorded ones, and print the outcome. Returns the exit status."""
+    if not FIGURES_PATH.exists():
+        known = ", ".join(sorted(path.stem for path in FIGURES_PATH.parent.glob("*.json"))) or "none"
+        print(f"Costs are not compared: Python {PYTHON} has no figures (found: {known}).")
         print(f"Make .venv with a Python that has figures, or add them:\n    {RECORD_COMMAND}")
         return NO_FIGURES_STATUS
-    has_changed = False
-    for codec, results in _measure_codecs().items():
-        old, new = msgspec.json.decode(_path_of(codec).read_bytes(), type=Record).figures, _figures_of(results)
-        changes = find_changes(old, new)
-        print(f"Python {PYTHON}, {codec} codec: {len(changes)} of {len(new)} costs changed by over {TOLERANCE:.0%}.")
-        for name, change in changes.items():
-            print(f"    {name}: {change}", flush=True)
-        # The causes take another run, and are mostly the same for both codecs.
-        if changes and not has_changed:
-            print(*_explain(list(changes), results, codec), sep="\n")
-            has_changed = True
-    if has_changed:
-        print(f"If that is intended, record the new figures with the reason, and commit them:\n    {RECORD_COMMAND}")
-    return CHANGED_STATUS if has_changed else 0
+    results = measure(Plan())
+    old, new = msgspec.json.decode(FIGURES_PATH.read_bytes(), type=Record).figures, _figures_of(results)
+    changes = find_changes(old, new)
+    print(f"Python {PYTHON}: {len(changes)} of {len(new)} costs changed by over {TOLERANCE:.0%}.")
+    if not changes:
+        return 0
+    for name, change in changes.items():
+        print(f"    {name}: {change}", flush=True)
+    print(*_explain(list(changes), results), sep="\n")
+    print(f"If that is intended, record the new figures with the reason, and commit them:\n    {RECORD_COMMAND}")
+    return CHANGED_STATUS
 
 
 def find_changes(old: Figures, new: Figures) -> dict[str, str]:
@@ -80,11 +69,11 @@ def find_changes(old: Figures, new: Figures) -> dict[str, str]:
     return changes
 
 
-def _explain(names: list[str], results: Results, codec: str) -> Iterator[str]:
+def _explain(names: list[str], results: Results) -> Iterator[str]:
     """Name the functions and rows behind changed figures. The files would be too large with them, so this measures."""
     try:
-        commit = _find_last_commit(_path_of(codec))
-        before = measure_commit(Plan(), commit, codec)
+        commit = _find_last_commit(FIGURES_PATH)
+        before = measure_commit(Plan(), commit)
     except RunError as error:
         yield f"Cannot name the functions that changed: {error}"
         return
@@ -102,14 +91,5 @@ def _find_last_commit(path: Path) -> str:
     return commit
 
 
-def _measure_codecs() -> dict[str, Results]:
-    with ThreadPoolExecutor() as threads:
-        return dict(zip(CODECS, threads.map(partial(measure, Plan(), ROOT), CODECS), strict=True))
-
-
 def _figures_of(results: Results) -> Figures:
     return {f"{case} {unit}": round(cost.value, 5) for case, costs in results.items() for unit, cost in costs.items()}
-
-
-def _path_of(codec: str) -> Path:
-    return FOLDER / f"{PYTHON}-{codec}.json"

@@ -8,7 +8,6 @@ import tempfile
 from pathlib import Path
 
 import msgspec
-from wukong.protocol.native import CODEC_KIND, PLAIN_ENV
 
 from benchmarks.counts.plan import Job, Plan, Results
 from benchmarks.servers import ROOT, server_of, write_configs
@@ -34,7 +33,7 @@ class RunError(Exception):
     """A run gave no results."""
 
 
-def measure(plan: Plan, checkout: Path = ROOT, codec: str = CODEC_KIND) -> Results:
+def measure(plan: Plan, checkout: Path = ROOT) -> Results:
     """Fill new nodes and measure them. No data outlives a run, because the measured code decides what is stored."""
     with tempfile.TemporaryDirectory(prefix="wukong-counts-") as name:
         folder, webhook_port = Path(name), free_port()
@@ -45,26 +44,23 @@ def measure(plan: Plan, checkout: Path = ROOT, codec: str = CODEC_KIND) -> Resul
         job = Job(plan, configs, [node.tcp_port for node in nodes], [node.http_port for node in nodes], webhook_port)
         (folder / "job.json").write_bytes(msgspec.json.encode(job))
         wrapper = _prepare_callgrind(folder) if plan.unit == "instructions" else []
-        _run_child([], "fill", folder, codec)
-        _run_child(wrapper, "measure", folder, codec)
+        _run_child([], "fill", folder)
+        _run_child(wrapper, "measure", folder)
         return msgspec.json.decode((folder / "results.json").read_bytes(), type=Results)
 
 
-def measure_commit(plan: Plan, commit: str, codec: str = CODEC_KIND) -> Results:
+def measure_commit(plan: Plan, commit: str) -> Results:
     """Measure another commit of this repository."""
-    try:
-        with server_of(commit) as server:
-            if server.cwd is None:
-                raise RunError(f"{commit} is a file; name a commit")
-            return measure(plan, server.cwd, codec)
-    except subprocess.CalledProcessError as error:
-        raise RunError(f"cannot check out and build {commit}") from error
+    with server_of(commit) as server:
+        if server.cwd is None:
+            raise RunError(f"{commit} is a file; name a commit")
+        return measure(plan, server.cwd)
 
 
-def _run_child(wrapper: list[str], step: str, folder: Path, codec: str) -> None:
+def _run_child(wrapper: list[str], step: str, folder: Path) -> None:
     # Variables such as PYTHONASYNCIODEBUG or HTTP_PROXY would change the work.
     environ = {name: os.environ[name] for name in ("PATH", "LD_LIBRARY_PATH") if name in os.environ}
-    environ |= {"PYTHONHASHSEED": "0", "PYTHONPATH": str(ROOT), PLAIN_ENV: str(int(codec == "plain"))}
+    environ |= {"PYTHONHASHSEED": "0", "PYTHONPATH": str(ROOT)}
     command = [*wrapper, sys.executable, "-m", "benchmarks.counts.child", step]
     done = subprocess.run(
         command, cwd=folder, env=environ, stderr=subprocess.PIPE, text=True, timeout=STEP_LIMIT_S, check=False

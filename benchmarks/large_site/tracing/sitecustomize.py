@@ -88,8 +88,7 @@ def install(folder: Path) -> None:
     from wukong.store.rocks import RocksStore
 
     for name in _METHODS:
-        if hasattr(RocksStore, name):
-            setattr(RocksStore, name, trace(getattr(RocksStore, name)))
+        setattr(RocksStore, name, trace(getattr(RocksStore, name)))
     threading.Thread(target=keep_saving, args=(folder / f"trace-{os.getpid()}.json",), daemon=True).start()
 
 
