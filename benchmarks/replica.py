@@ -79,8 +79,7 @@ async def running_replica() -> AsyncIterator[Replica]:
         try:
             await replica.runtime.ready()
             await replica.node.go_live()
-            for slot in range(len(replica.node.states)):
-                await replica.node.execute(slot, RaiseFormat(NEWEST_FORMAT))
+            await replica.node.execute(0, RaiseFormat(NEWEST_FORMAT))
             yield replica
         finally:
             replica.node.close()

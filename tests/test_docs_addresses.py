@@ -1,9 +1,11 @@
 """The problems and the addresses that the program prints lead to their procedures in the manual."""
 
+import json
 import re
 
 import pytest
 
+from scripts.docs.build_site import site_path
 from tests.support.pages import DOCS, ROOT, anchor_of, anchors_of, links_of
 from wukong.api.monitoring import health_rules
 
@@ -41,7 +43,6 @@ PRINTED_ADDRESSES = [
     "troubleshooting.md#a-clock-that-jumps",
     "troubleshooting.md#a-failing-file-store",
     "troubleshooting.md#an-overdue-purge",
-    "upgrade-notes.md",
     "upgrading.md",
     "webhooks.md",
     "zh/damaged-data.md",
@@ -64,8 +65,6 @@ MOVED = [
     ("retention.md", "Delete an account", "erasure.md#delete-an-account"),
     ("security.md", "", "channels.md#who-may-write-to-whom"),
     ("security.md", "", "connecting.md#tokens-that-your-backend-signs"),
-    ("upgrade-notes.md", "", "old-upgrade-notes.md#from-07-or-older"),
-    ("upgrade-notes.md", "", "old-upgrade-notes.md#from-08-or-older"),
 ]
 # `"Section" in docs/page.md`, `docs/page.md, Section` and `docs/page.md#anchor`.
 REFERENCE = re.compile(r'(?:"([A-Z][\w\' ]+)" in )?\bdocs/([\w/-]+\.md)(?:, ([A-Z][\w ]+)|#([\w-]+))?')
@@ -85,6 +84,11 @@ def test_an_address_that_a_released_program_prints_still_exists(address: str) ->
 def test_a_printed_address_of_a_moved_topic_links_to_its_new_place(page: str, section: str, target: str) -> None:
     assert exists(f"{page}#{anchor_of(section)}") and exists(target)
     assert f"{section}]({target})" in (DOCS / page).read_text()
+
+
+def test_the_site_redirects_the_printed_address_of_the_upgrade_notes_to_the_changelog() -> None:
+    _, plugin = json.loads((ROOT / "scripts/docs/settings.json").read_text())["plugins"]
+    assert plugin["redirects"]["redirect_maps"]["upgrade-notes.md"] == site_path(ROOT / "CHANGELOG.md").as_posix()
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.docs.build_site import CHINESE, ENGLISH, NOT_SEARCHED, Language, SiteSources, convert_warnings
+from scripts.docs.build_site import CHINESE, ENGLISH, Language, SiteSources, convert_warnings
 from scripts.docs.tables import label_tables
 
 
@@ -22,13 +22,6 @@ def test_the_home_page_does_not_repeat_the_menu_whose_pages_all_exist(
     home = (tmp_path / "docs/index.md").read_text()
     assert f"## {heading}" in home
     assert sum(f"({page})" in home for page in pages) < len(pages) / 4
-
-
-@pytest.mark.slow
-def test_the_archive_is_on_the_site_but_neither_in_its_menu_nor_in_its_search(tmp_path: Path) -> None:
-    SiteSources(CHINESE, tmp_path).write(ENGLISH)
-    assert "old-upgrade-notes" not in (tmp_path / "mkdocs.yml").read_text()
-    assert (tmp_path / "docs/old-upgrade-notes.md").read_text().startswith(NOT_SEARCHED)
 
 
 def test_a_warning_becomes_a_box_with_all_its_paragraphs_and_a_quotation_stays() -> None:

@@ -20,7 +20,6 @@ from tests.support.pages import ROOT, anchor_of, anchors_of, chinese_of, english
 DOCS = ROOT / "docs"
 INDEX = DOCS / "README.md"
 HOME = DOCS / "index.md"
-ARCHIVE = DOCS / "old-upgrade-notes.md"
 HERE = Path(__file__).parent
 GENERATOR = HERE / ".venv/bin/zensical"
 REFERENCE = "api-reference.html"
@@ -224,7 +223,7 @@ class SiteSources:
             text += route_list(self._language)
         if self._language is CHINESE and file == english_of(file):
             text = re.sub(r"^# .*$", rf"\g<0>\n\n{UNTRANSLATED}", text, count=1, flags=re.MULTILINE)
-        return NOT_SEARCHED + text if file == ARCHIVE else text
+        return text
 
 
 def build_site(output: Path) -> None:

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 REPLIES = ["reply 0", "reply 1", "reply 2"]
 ERASED = ['{"type":0}'] * len(REPLIES)
 WAYS = {"ann": "calls", "ben": "http"}
-_PROCEDURE = (ROOT / "docs/upgrade-notes.md").read_text().partition("### Repair the system account's chat")[2]
+_PROCEDURE = (ROOT / "CHANGELOG.md").read_text().partition("### Repair the system account's chat")[2]
 LIST_CHATS, READ_REPLIES, *_ = re.findall("```sh(.*?)```", _PROCEDURE, re.DOTALL)
 
 

@@ -1,7 +1,8 @@
 """The delivery tests of `wukong demo`.
 
-They look for this bug of WuKongIM: the HTTP API has confirmed that user U was added to a channel, the next message is
-stored and reaches the other members, but U never gets it. Only routes and packets are used that all versions have.
+They look for this bug of WuKongIM v2.2.5: the HTTP API has confirmed that user U was added to a channel, the next
+message is stored and reaches the other members, but U never gets it. They use only routes and packets that all
+versions have.
 
     scene      user "123" sends to a channel while "456" and "789" are added
     fresh      a new channel with A; B is added; A sends at once. Each round has a new channel
