@@ -11,16 +11,6 @@ from wukong.api.user_calls.fields import ChatFields
 from wukong.api.user_calls.table import CallKind
 from wukong.channel.shapes import MessageShape
 
-_OLDEST_FIELDS = {
-    "SyncAnswer": "chats gone more",
-    "Entry": "tag channel_id channel_type message timestamp first_seq last_seq begin_seq read_seq unread",
-    "HistoryAnswer": "messages more",
-    "ChangesAnswer": "updates next_update_cursor more reset_required",
-    "PinsAnswer": "messages",
-    "FilesShape": "url max_bytes can_upload",
-}
-"""The fields that the client also has with the oldest server or back end. All others, also new ones, are optional."""
-
 
 def declare_calls(calls: Mapping[str, CallKind]) -> str:
     """The content of answers.ts."""
@@ -28,8 +18,6 @@ def declare_calls(calls: Mapping[str, CallKind]) -> str:
     bodies = {name: collector.of(kind.fields) for name, kind in calls.items()}
     answers = {name: collector.of(typing.get_type_hints(kind.run)["return"]) for name, kind in calls.items()}
     schemas = collector.components()
-    for name, fields in _OLDEST_FIELDS.items():
-        schemas[name]["required"] = fields.split()
     writer = TypeWriter(schemas, bodies, is_raw=True)
     switches = _find_switches(schemas["Entry"], schemas[writer.type_of(bodies["set_chat"])])
     reads = [name for name, kind in calls.items() if not kind.is_change]

@@ -70,9 +70,9 @@ class Site:
         self._browser = browser
         self._stack = stack
 
-    def build_app(self, program: Path) -> web.Application:
+    def build_app(self) -> web.Application:
         app = web.Application()
-        app.router.add_static("/sdk", program / "sdk/js")
+        app.router.add_static("/sdk", ROOT / "sdk/js")
         app.router.add_static("/js", Path(__file__).parent / "js")
         app.router.add_route("*", "/{path:.*}", self._answer)
         return app
@@ -140,11 +140,11 @@ class Site:
 
 
 @contextlib.asynccontextmanager
-async def open_site(server: ServerProcess, browser: Browser, program: Path = ROOT) -> AsyncIterator[Site]:
-    """Serve the site with this program's client. At the end, check that no page has logged an error."""
+async def open_site(server: ServerProcess, browser: Browser) -> AsyncIterator[Site]:
+    """Serve the site. At the end, check that no page has logged an error."""
     async with operator(server) as admin, contextlib.AsyncExitStack() as stack:
         site = Site(server, admin, browser, stack)
-        site.url = str((await stack.enter_async_context(TestServer(site.build_app(program)))).make_url("/"))
+        site.url = str((await stack.enter_async_context(TestServer(site.build_app()))).make_url("/"))
         await admin.create_channel(site.team, subscribers=[site.ann, site.ben, site.cora])
         yield site
         complaints = [each for visit in site.visits for each in visit.complaints]

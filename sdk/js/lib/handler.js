@@ -47,10 +47,7 @@ export function createHandler(api, options) {
             return createRefusal(error.status, error.code, error.message, details);
         }
         onError(error);
-        if (isApiError && error.code === "server_too_old") {
-            return createRefusal(error.status, error.code, error.message);
-        }
-        // The other texts name internal addresses.
+        // The texts of the other errors name internal addresses.
         return createRefusal(isApiError ? 503 : 500, "unavailable", UNAVAILABLE);
     }
     async function handle(request, response) {

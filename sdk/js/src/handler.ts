@@ -81,10 +81,7 @@ export function createHandler<R = any>(api: WukongApi, options: HandlerOptions<R
       return createRefusal(error.status, error.code, error.message, details);
     }
     onError(error);
-    if (isApiError && error.code === "server_too_old") {
-      return createRefusal(error.status, error.code, error.message);
-    }
-    // The other texts name internal addresses.
+    // The texts of the other errors name internal addresses.
     return createRefusal(isApiError ? 503 : 500, "unavailable", UNAVAILABLE);
   }
 

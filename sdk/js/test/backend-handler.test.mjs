@@ -137,9 +137,6 @@ test("only the log gets the faults of the server and of the back end", async (co
     assert.match(errors.pop(), /internal address/);
   }
   assert.deepEqual([await post("session"), errors.splice(0)], [{ status: 500, json }, ["mine"]]);
-  server.answer = () => refuse(404);
-  const tooOld = await post();
-  assert.deepEqual([tooOld.status, tooOld.json.code, [tooOld.json.msg]], [503, "server_too_old", errors]);
 });
 
 test("by default, faults go to console.error", async (context) => {

@@ -134,7 +134,7 @@ timedTest("the server's errors keep their fields, and an answered call leaves no
       { code: "slow", retry_after_ms: 7 },
       { status: 403, message: "no", code: "slow", retryAfterMs: 7 },
     ],
-    [undefined, { status: 501, message: /upgrade it/ }],
+    [undefined, { status: 400, message: "no" }],
   ]) {
     const checked = assert.rejects(calls.call("edit", {}), expected);
     await server.answerLast({ error: { code: 403, message: "no", data } });

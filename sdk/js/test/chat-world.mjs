@@ -55,8 +55,7 @@ class Group {
       cursor: this.#cursor.split(".")[0],
     };
     const hash = createHash("sha256").update(JSON.stringify([entry, this.#world.epoch]));
-    const previous_id = this.#world.namesPreviousId ? previous?.message_idstr : undefined;
-    return { ...entry, previous_id, tag: hash.digest("hex").slice(0, 12) };
+    return { ...entry, previous_id: previous?.message_idstr, tag: hash.digest("hex").slice(0, 12) };
   }
 
   get #cursor() {
@@ -137,7 +136,7 @@ class Group {
     const row = this.post("", "bot", { event_meta: { completed: false } });
     let text = "";
     const update = (type, newText, payload) => {
-      const offset = this.#world.isVersion06 ? undefined : Buffer.byteLength(text);
+      const offset = Buffer.byteLength(text);
       const event = { client_msg_no: row.client_msg_no, event_key: "main", text_offset: offset };
       text = newText;
       row.stream_data = toBase64(text);
@@ -191,10 +190,8 @@ class World {
   messagesCount = 0;
   /** The number of entries in an answer of `sync`. */
   pageCount = 200;
-  /** The server confirms no payloads, and its deltas have no offsets. */
-  isVersion06 = false;
-  /** False for a server before version 0.16. */
-  namesPreviousId = true;
+  /** False for acknowledgements without a checksum. */
+  confirmsPayloads = true;
   isOffline = false;
   /** The pre-send hook, from JSON to JSON. */
   rewrite = (json) => json;
@@ -360,7 +357,7 @@ class World {
   async #onFrame(socket, method, params) {
     if (method === "connect") {
       this.#sockets.add(socket);
-      return { reasonCode: 1, installation: this.isVersion06 ? undefined : this.installation };
+      return { reasonCode: 1, installation: this.installation };
     } else if (method === "recvack") {
       this.acknowledged.push(params.messageSeq);
     } else if (method === "event") {
@@ -387,7 +384,7 @@ class World {
     const earlier = group.rows.find((each) => each.client_msg_no === clientMsgNo);
     const row = earlier ?? group.store(JSON.parse(json), "ann", { client_msg_no: clientMsgNo });
     group.state.read_seq = row.message_seq;
-    const payloadCrc32 = this.isVersion06 ? undefined : crc32(json);
+    const payloadCrc32 = this.confirmsPayloads ? crc32(json) : undefined;
     return { reasonCode: 1, messageId: row.message_idstr, messageSeq: row.message_seq, payloadCrc32 };
   }
 

@@ -1,7 +1,7 @@
 /** The client's options, users, pushes, and reactions to its page. */
 import assert from "node:assert/strict";
 import { encode } from "../src/client/payload.js";
-import { WukongClient } from "../src/wukong-client.js";
+import { BackendError, WukongClient } from "../src/wukong-client.js";
 import { chatTest, failWith, quoteOf, textsOf } from "./chat-world.mjs";
 import { rejectWith, setGlobal, settle, timedTest } from "./exact-clock.mjs";
 import { LOGIN, ManualServer } from "./manual-server.mjs";
@@ -257,6 +257,35 @@ for (const calls of [
     assert.deepEqual(made, new Set(["session", ...calls]));
   });
 }
+
+for (const [kind, failure] of Object.entries({
+  "status 403": new BackendError("no", 403),
+  "status 404": new BackendError("no", 404),
+  "status 500": new BackendError("no", 500),
+  "an exception": new Error("no"),
+})) {
+  chatTest(`a backend that answers sync with ${kind} causes the remedy, and no retries`, async (world, _, { mock }) => {
+    const warn = mock.method(console, "warn", () => {});
+    const backend = async (name) => (name === "session" ? { ...LOGIN, calls: ["history"] } : Promise.reject(failure));
+    const { client } = await world.start({ backend });
+    assert.match(world.errors.splice(0)[0], /does not forward the call sync: forward it.*\(no\)$/);
+    await world.pass(60_000);
+    assert.deepEqual([client.state, world.errors, warn.mock.callCount()], ["connected", [], 1]);
+  });
+}
+
+chatTest("a backend that lists no calls gets sync, also again after an outage", async (world, team) => {
+  team.fill(1);
+  const outages = [new BackendError("bad gateway", 502)];
+  const backend = async (name, body) => {
+    if (name === "sync" && outages.length > 0) {
+      throw outages.pop();
+    }
+    return name === "session" ? LOGIN : world.answer(name, body);
+  };
+  const { client, chat } = await world.start({ backend });
+  assert.deepEqual([client.state, chat.lastMessage.text], ["connected", "1"]);
+});
 
 chatTest("a new installation has none of the old blocks", async (world) => {
   world.blocked = ["troll"];

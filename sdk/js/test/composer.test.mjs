@@ -259,7 +259,7 @@ test("typing is sent for a new message or a reply, but not for an edit, an empty
   const message = messageAt(1, { fromUid: "ann" });
   const sendsTyping = ({ value = "a", subject, ...fields }) => {
     const context = { ...createContext(), focus() {} };
-    context.client.on = () => {};
+    Object.assign(context.client, { on() {}, drafts: { listen() {} } });
     const sendTyping = t.mock.fn();
     const chat = chatWith([message], { mayPost: true, memberCount: 100, sendTyping, ...fields });
     const composer = new Composer(context, chat, () => {});

@@ -65,15 +65,13 @@ chatTest("a list asks for no keys, and pictures with covers share their calls", 
   assert.doesNotMatch(world.storedText, /key=|keyState/);
 });
 
-chatTest("the mode link and a server of 0.8 need no call", async (world, team) => {
+chatTest("the mode link needs no call", async (world, team) => {
   const server = makePrivate(world);
   team.store(pictureOf(1));
-  for (const access of ["link", undefined]) {
-    server.setAccess(access);
-    const { chat } = await world.start({ isOpen: true });
-    assert.deepEqual([shownIn(chat), chat.fileUrl(urlOf(1, "theirs"))], [[urlOf(1)], urlOf(1)]);
-    assert.equal(await chat.renewFileUrl(urlOf(1)), false);
-  }
+  server.setAccess("link");
+  const { chat } = await world.start({ isOpen: true });
+  assert.deepEqual([shownIn(chat), chat.fileUrl(urlOf(1, "theirs"))], [[urlOf(1)], urlOf(1)]);
+  assert.equal(await chat.renewFileUrl(urlOf(1)), false);
   assert.deepEqual(server.counts, []);
 });
 
@@ -168,7 +166,7 @@ keysTest("a back end without the call causes one error that says what to do", as
     await world.pass();
     assert.equal(showOf(chat.lastMessage), "refused");
   }
-  assert.match(world.errors.pop(), /does not forward the call file_urls: upgrade/);
+  assert.match(world.errors.pop(), /does not forward the call file_urls: forward/);
 });
 
 // -- renewal

@@ -37,7 +37,7 @@ for (const isOpen of [true, false]) {
   });
 
   chatTest(`${kind} reads unconfirmed messages with the next sync, in one call and only once`, async (world, team) => {
-    Object.assign(world, { rewrite: mask, isVersion06: true });
+    Object.assign(world, { rewrite: mask, confirmsPayloads: false });
     team.fill(1);
     const first = await world.reload({ isOpen });
     assert.deepEqual(
@@ -94,7 +94,7 @@ for (const isOpen of [true, false]) {
 }
 
 chatTest("the program gets an update for a corrected message, but none for a right guess", async (world) => {
-  Object.assign(world, { rewrite: mask, isVersion06: true });
+  Object.assign(world, { rewrite: mask, confirmsPayloads: false });
   const { client, chat, heard, updated } = await world.start({ listens: true });
   await chat.send("secret");
   await chat.send("plain");
@@ -130,31 +130,25 @@ chatTest("the parts of a stream show without a call, and only its end reaches th
   assert.match(world.storedText, /one two/);
 });
 
-for (const isVersion06 of [false, true]) {
-  chatTest(
-    `a stream has no gap after a reconnect, and goes on ${isVersion06 ? "by polling" : "by offsets"}`,
-    async (world, team) => {
-      world.isVersion06 = isVersion06;
-      const { chat } = await world.start({ isOpen: true });
-      const stream = team.stream();
-      stream.write("Do ");
-      const release = world.hold("history");
-      await world.whileDisconnected(() => stream.write("not "));
-      stream.write("go");
-      await world.pass();
-      assert.deepEqual(textsOf(chat), ["Do "]);
-      await release();
-      assert.deepEqual(textsOf(chat), ["Do not go"]);
-      const calls = await world.callsOf(async () => {
-        for (const delta of " there") {
-          stream.write(delta);
-          await world.pass(100);
-        }
-      });
-      assert.deepEqual([textsOf(chat), calls.length], [["Do not go there"], isVersion06 ? 2 : 0]);
-    },
-  );
-}
+chatTest("a stream has no gap after a reconnect, and goes on by offsets", async (world, team) => {
+  const { chat } = await world.start({ isOpen: true });
+  const stream = team.stream();
+  stream.write("Do ");
+  const release = world.hold("history");
+  await world.whileDisconnected(() => stream.write("not "));
+  stream.write("go");
+  await world.pass();
+  assert.deepEqual(textsOf(chat), ["Do "]);
+  await release();
+  assert.deepEqual(textsOf(chat), ["Do not go"]);
+  const calls = await world.callsOf(async () => {
+    for (const delta of " there") {
+      stream.write(delta);
+      await world.pass(100);
+    }
+  });
+  assert.deepEqual([textsOf(chat), calls.length], [["Do not go there"], 0]);
+});
 
 chatTest("a stream that ends while its page is on the way does not stay unfinished", async (world, team) => {
   const stream = team.stream();

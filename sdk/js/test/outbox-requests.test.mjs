@@ -15,12 +15,11 @@ function withBackend(world) {
   return { ...OPTIONS, url: undefined, uid: undefined, backend };
 }
 
-/** Makes a change in "team" that has waited for five seconds, through a back end. Resolves to its last call. */
-async function callLate(world, change, { hasSync = true, isWanted = true } = {}) {
+/** Makes a change in "team" that has waited for five seconds. Resolves to its last call. */
+async function callLate(world, change, { isWanted = true } = {}) {
   const call = async (name, body) => world.calls.push({ name, ...body }) && world.answer(name, body);
   const context = {
-    calls: { call, supports: () => hasSync },
-    options: { backend: call },
+    calls: { call },
     connection: { uid: "ann", now: Date.now() / 1000 },
   };
   const item = new Item({ body: {}, createdAtMs: Date.now() - 5_000, ...change }, world.group("team"));
@@ -35,12 +34,6 @@ chatTest("in a chat that was not loaded, the time decides what a late deletion h
   team.store("after").timestamp -= 5;
   await assert.rejects(callLate(world, deletion), { code: "chat_changed", status: 409 });
   await assert.rejects(callLate(world, { ...deletion, seenSeq: 0 }), { code: "chat_changed" });
-});
-
-chatTest("a late read mark fails only if the back end would also mark unseen messages", async (world, team) => {
-  team.fill(2);
-  assert.equal((await callLate(world, { name: "read", seenSeq: 1 })).name, "read");
-  await assert.rejects(callLate(world, { name: "read", seenSeq: 1 }, { hasSync: false }), { code: "chat_changed" });
 });
 
 chatTest("the search for unseen messages stays between the seen and the sent one", async (world, team) => {

@@ -1,13 +1,13 @@
 /** The table of what a chat must read. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { addReads, findReads, findRefresh } from "../src/client/chats/reads.js";
+import { addReads, findReads } from "../src/client/chats/reads.js";
 
-const CLOSED = { hasEntryCursor: true, hasMessages: true, hasBegun: true, isLoaded: true };
+const CLOSED = { hasEntry: true, hasMessages: true, hasBegun: true, isLoaded: true };
 const FOLLOWED = { ...CLOSED, isFollowed: true };
 const OPEN = { ...FOLLOWED, isOpen: true };
 
-/** For each cause: an open chat, a followed one, a closed one, and a closed one whose entry has no cursor. */
+/** For each cause: an open chat, a followed one, a closed one, and a closed one without an entry. */
 const TABLE = {
   edited: ["changes edits", "changes edits", "drop", "drop"],
   stale: ["changes counts", "", "", "drop"],
@@ -20,7 +20,7 @@ const TABLE = {
 };
 
 function describeReads(cause, chat) {
-  const reads = findReads(cause, 1, chat, findRefresh);
+  const reads = findReads(cause, chat);
   return reads === "drop"
     ? reads
     : Object.keys(reads)
@@ -31,7 +31,7 @@ function describeReads(cause, chat) {
 for (const [cause, expected] of Object.entries(TABLE)) {
   test(`the cause ${cause} leads to the reads of its row`, () => {
     assert.deepEqual(
-      [OPEN, FOLLOWED, CLOSED, { ...CLOSED, hasEntryCursor: false }].map((chat) => describeReads(cause, chat)),
+      [OPEN, FOLLOWED, CLOSED, { ...CLOSED, hasEntry: false }].map((chat) => describeReads(cause, chat)),
       expected,
     );
   });

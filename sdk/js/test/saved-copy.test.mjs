@@ -1,7 +1,7 @@
 /** When the copy of the chats is written, and how it shares its room. */
 import assert from "node:assert/strict";
-import { parseSnapshot, toHeaderLine } from "../src/client/storage/snapshot.js";
-import { chatTest, quoteOf, textsOf } from "./chat-world.mjs";
+import { parseSnapshot, toHeaderLine, toLine } from "../src/client/storage/snapshot.js";
+import { chatTest, idsOf, quoteOf, textsOf } from "./chat-world.mjs";
 import { never, outboxTest } from "./outbox-world.mjs";
 
 const KEY = 'wukong-chats:"ann"';
@@ -188,4 +188,32 @@ outboxTest("an offline start has the server's time from the copy", async ({ worl
   const { chat } = await world.reloadOffline({ keepFailed: true });
   chat.send("a");
   assert.equal(chat.messages[0].timestamp, Date.now() / 1000 + 60);
+});
+
+/** Stops the clients, and replaces the copy by one with these entries, as version 0.13 has written it. */
+async function storeOldCopy(world, ...entries) {
+  await world.reload();
+  await world.stop();
+  const { omitsStrayChat, ...header } = parseSnapshot(world.values.get(KEY), "ann").header;
+  const lines = [toHeaderLine(header), ...entries.map((entry) => toLine({ entry }))];
+  world.values.set(KEY, lines.map((line) => line.text).join(""));
+}
+
+chatTest("an old copy opens without the system account's chat, whose seqs may be wrong", async (world, team) => {
+  team.fill(1);
+  await storeOldCopy(world, team.entry, { ...team.entry, channel_id: "", channel_type: 1 });
+  const { client } = await world.reloadOffline();
+  assert.deepEqual(idsOf(client), ["team"]);
+});
+
+chatTest("an entry from a backend without sync opens, and its chat catches up on edits", async (world, team) => {
+  const [first] = team.fill(1);
+  const { cursor, members, ...entry } = structuredClone(team.entry);
+  await storeOldCopy(world, { ...entry, tag: "made-locally" });
+  const offline = await world.reloadOffline();
+  assert.deepEqual([textsOf(offline.chat), offline.chat.memberCount], [["1"], 0]);
+  team.edit(first, "edited");
+  team.fill(1);
+  const { chat } = await world.reload({ listens: true });
+  assert.deepEqual([textsOf(chat), chat.memberCount], [["edited", "2"], 3]);
 });

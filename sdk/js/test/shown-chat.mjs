@@ -2,9 +2,6 @@
 import { createMessage } from "../src/client/message.js";
 import { Words } from "../src/elements/texts/words.js";
 
-// Node 20 has no navigator.
-globalThis.navigator ??= { language: "en" };
-
 /** Local noon, so that the next hours are on the same day in every time zone. */
 export const NOON_S = new Date(2027, 0, 15, 12).getTime() / 1000;
 

@@ -7,7 +7,6 @@ import { createWebHost } from "../src/client/platform/web-host.js";
 import { defer, timedTest } from "./exact-clock.mjs";
 import { connect } from "./manual-server.mjs";
 
-const EMPTY_PART = { method: "part", params: { text: "" } };
 const answerOfSize = (sizeBytes) => "x".repeat(sizeBytes - 2);
 
 timedTest("an idle connection is pinged every 15 seconds, and has 5 to answer", async (clock) => {
@@ -48,21 +47,10 @@ timedTest("only a request without an answer causes a ping after 3 seconds", asyn
   assert.equal(await clock.untilChange(() => server.received("ping").length), 3_000);
 });
 
-timedTest("unless this connection has had parts, the limit grows with sizes and timeouts", async (clock) => {
-  const { server, ask, reconnect, state } = await connect();
-  await server.write(EMPTY_PART);
-  ask();
+timedTest("a ping behind a request has 10 seconds, whatever the request's size", async (clock) => {
+  const { ask, state } = await connect();
+  ask("call", answerOfSize(8_000));
   assert.equal(await clock.untilChange(state), 13_000);
-  for (const limitMs of [10_000, 20_000, 40_000, 80_000, 160_000, 160_000]) {
-    await reconnect();
-    ask("call", answerOfSize(4_000));
-    ask("call", answerOfSize(8_000));
-    const sizeBytes = server
-      .received("call")
-      .map((each) => JSON.stringify(each))
-      .join("").length;
-    assert.equal(await clock.untilChange(state), 3_000 + limitMs + sizeBytes / 4);
-  }
 });
 
 timedTest("requests that time out together count once, and for five minutes", async (clock) => {

@@ -18,7 +18,7 @@ const textOf = (streams) => streams.applyTo(unfinished()).text;
 function begin(text) {
   const streams = new StreamTexts();
   streams.onPushed(unfinished());
-  streams.onEvent(delta(text));
+  streams.onEvent(delta(text, 0));
   return streams;
 }
 
@@ -50,7 +50,7 @@ test("a read that is ahead of the deltas neither doubles nor loses words", () =>
   const streams = begin("a");
   streams.onRead(unfinished("abc"));
   assert.deepEqual(
-    [..."bcd"].map((part) => streams.onEvent(delta(part)) && textOf(streams)),
+    [..."bcd"].map((part, index) => streams.onEvent(delta(part, index + 1)) && textOf(streams)),
     ["abc", "abc", "abcd"],
   );
 });
@@ -58,14 +58,14 @@ test("a read that is ahead of the deltas neither doubles nor loses words", () =>
 test("a read that contradicts the deltas replaces their text", () => {
   const streams = begin("ac");
   streams.onRead(unfinished("abc"));
-  assert.deepEqual([streams.onEvent(delta("d")), textOf(streams)], ["gap", "abc"]);
+  assert.deepEqual([streams.onEvent(delta("d", 3)), textOf(streams)], ["gap", "abc"]);
 });
 
 test("a message that comes after its first delta does not begin an empty text", () => {
   const streams = new StreamTexts();
-  streams.onEvent(delta("a"));
+  streams.onEvent(delta("a", 0));
   streams.onPushed(unfinished());
-  assert.deepEqual([streams.onEvent(delta("b")), textOf(streams)], ["gap", ""]);
+  assert.deepEqual([streams.onEvent(delta("b", 1)), textOf(streams)], ["shown", "ab"]);
 });
 
 test("a snapshot replaces the text, and deltas continue it even after a reconnect", () => {
@@ -73,17 +73,17 @@ test("a snapshot replaces the text, and deltas continue it even after a reconnec
   streams.onDisconnected();
   streams.onEvent(event(" Stream.Snapshot", { text: "d" }));
   assert.deepEqual(textOf(streams), "d");
-  streams.onEvent(delta("one"));
+  streams.onEvent(delta("one", 1));
   assert.deepEqual(textOf(streams), "done");
 });
 
 test("other lanes, kinds and types are no part of the text", () => {
   const streams = begin("a");
   for (const other of [
-    { ...delta("x"), event_key: "tool" },
-    event("stream.delta", { kind: "thought", delta: "x" }),
+    { ...delta("x", 1), event_key: "tool" },
+    event("stream.delta", { kind: "thought", delta: "x" }, { text_offset: 1 }),
     event("stream.open", { text: "x" }),
-    delta(7),
+    delta(7, 1),
   ]) {
     assert.deepEqual([streams.onEvent(other), textOf(streams)], ["ignored", "a"]);
   }

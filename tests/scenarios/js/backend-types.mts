@@ -22,7 +22,7 @@ await api.messageSend({ payload: "hi" });
 // @ts-expect-error: there is no such grant
 createHandler(api, { authenticate: () => "bob", grants: ["all"] });
 
-// Programs for version 0.6 construct rules without the later ones.
+// Programs may construct rules without `reports`.
 const who = { post: "members", pin: "members", mentionAll: "members" } as const;
 ({ ...who, history: "all", editSeconds: 0, recallSeconds: 0 }) satisfies Rules;
 

@@ -12,7 +12,7 @@ import express from "express";
 import Fastify from "fastify";
 import Koa from "koa";
 import { WebSocket } from "ws";
-import { createBackend, createHandler, signToken, WukongApi } from "wukong-im-client/backend";
+import { createBackend, createHandler, signToken } from "wukong-im-client/backend";
 import { api, listen, until } from "./setup.mjs";
 
 const SECRET = process.env.WUKONG_SECRET;
@@ -171,22 +171,14 @@ test("a session lists the granted calls, and the others are refused", async () =
   assert.deepEqual((await onlyMembers("members", group("granted"))).uids, ["dan"]);
 });
 
-test("finer grants also work with a node that knows only those of version 0.5", async () => {
+test("a finer grant allows only its part of write", async () => {
   await api.channel({ ...group("finer"), subscribers: ["fay"] });
   const { data } = await api.messageSend({ ...group("finer"), from_uid: "fay", payload: "hi" });
   const target = { ...group("finer"), message_id: data.message_idstr };
-  const known = ["read", "write", "pin", "members", "presence", "search"];
-  const oldNode = {
-    // The server refuses an unknown grant with the words of version 0.5.
-    userCall: (body) =>
-      api.userCall({ ...body, grants: body.grants.map((each) => (known.includes(each) ? each : "?")) }),
-  };
-  for (const server of [api, oldNode]) {
-    const call = createBackend(server, "fay", { grants: ["read", "react", "block"] });
-    await call("react", { ...target, emoji: "👍" });
-    assert.equal((await call("history", group("finer"))).messages[0].reactions.length, 1);
-    await assert.rejects(call("recall", target), { status: 403, code: "not_granted" });
-  }
+  const call = createBackend(api, "fay", { grants: ["read", "react"] });
+  await call("react", { ...target, emoji: "👍" });
+  assert.equal((await call("history", group("finer"))).messages[0].reactions.length, 1);
+  await assert.rejects(call("recall", target), { status: 403, code: "not_granted" });
   const { calls } = await createBackend(api, "fay", { grants: ["react"] })("session", {});
   assert.deepEqual(calls, ["session", "logout", "react"]);
 });
@@ -303,17 +295,6 @@ test("an app that refuses a chat's history or its reports gives out no reported 
   }
   assert.equal((await refusing("dismiss")("reports", body)).reports.length, 1);
   await moderate(({ message }) => message.from_uid === "troll")("dismiss", body);
-});
-
-test("a server without /user/call is named as the cause", async () => {
-  const errors = [];
-  const options = { authenticate, onError: (error) => errors.push(error.message) };
-  // Below this path the server answers as it answers every unknown route.
-  const oldApi = new WukongApi({ url: `${process.env.WUKONG_API}/old`, token: process.env.WUKONG_TOKEN });
-  const { status, code, msg } = await post(`${await listen(createHandler(oldApi, options))}/conversations`);
-  assert.deepEqual([status, code], [503, "server_too_old"]);
-  assert.match(msg, /upgrade all its nodes/);
-  assert.deepEqual(errors, [msg]);
 });
 
 test("a nested body is the caller's fault, whether the back end or the server notices it", async () => {

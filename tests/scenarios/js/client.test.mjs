@@ -1,14 +1,14 @@
-/** The client's features, for each way of making calls that WUKONG_WAYS names. */
+/** The client's features, for each way of making calls. */
 import assert from "node:assert/strict";
 import { describe, test } from "node:test";
 import { BackendError, GROUP, getSwitches, setSwitch, WukongClient } from "wukong-im-client";
 import { createBackend } from "wukong-im-client/backend";
-import { scenario, WAYS, WITH_BACKEND, WITH_SYNC } from "./scenario.mjs";
+import { scenario } from "./scenario.mjs";
 import { api, listen, until } from "./setup.mjs";
 import { createWebStorage } from "./storages.mjs";
-import { cut, NODES, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
+import { cut, NODES, numbers, open, person, post, texts, untilSynced, WAYS } from "./ways.mjs";
 
-scenario("the badge drops when unread messages are removed", WITH_SYNC, async ({ ann, ben, team, logIn }) => {
+scenario("the badge drops when unread messages are removed", WAYS, async ({ ann, ben, team, logIn }) => {
   const client = await logIn(ann);
   const [first, second] = [await post(team, ben, "spam"), await post(team, ben, "more spam")];
   await until(() => client.unread === 2);
@@ -58,7 +58,7 @@ const seqs = (chat) => chat.messages.map((each) => `${each.messageSeq}`);
 const ids = (client) => client.chats.map((chat) => chat.id);
 
 describe("the client", { concurrency: 4 }, () => {
-  scenario("markRead marks only what has arrived", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("markRead marks only what has arrived", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     const client = await logIn(ann);
     await post(team, ben, "seen");
     await until(() => teamOf(client).unread === 1);
@@ -70,7 +70,7 @@ describe("the client", { concurrency: 4 }, () => {
     await until(() => teamOf(client).unread === 1 && teamOf(client).lastMessage.text === "never shown");
   });
 
-  scenario("a refused call rejects and changes nothing", WITH_BACKEND, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("a refused call rejects and changes nothing", ["forwarded"], async ({ ann, ben, team, logIn, teamOf }) => {
     await postMany(team, ben, 3);
     const client = await logIn(ann, { pageCount: 2 });
     const chat = teamOf(client);
@@ -87,7 +87,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([chat.unread, seqs(chat)], [3, ["2", "3"]]);
   });
 
-  scenario("a reaction costs a viewer one call", WAYS, async ({ way, ann, ben, team, logIn, teamOf }) => {
+  scenario("a reaction costs a viewer one call", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     await postMany(team, ben, 120);
     const client = await logIn(ann, { pageCount: 100 });
     const chat = teamOf(client);
@@ -98,11 +98,11 @@ describe("the client", { concurrency: 4 }, () => {
     await takeCalls(client);
     await api.messageReact({ ...team, login_uid: ben, message_id: first.messageId, emoji: "x" });
     await until(() => chat.messages[0].reactions.length);
-    assert.deepEqual(await takeCalls(client), [way === "released" ? "history" : "changes"]);
+    assert.deepEqual(await takeCalls(client), ["changes"]);
     assert.equal(chat.messages[1], second);
   });
 
-  scenario("closed chats cost nothing at a reconnect", WAYS, async ({ way, ann, ben, team, logIn, teamOf }) => {
+  scenario("closed chats cost nothing at a reconnect", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     const client = await logIn(ann);
     await Promise.all(numbers(1, 5).map((number) => post(person(ann), `${ben}-${number}`, "hello")));
     await post(team, ben, "first");
@@ -116,10 +116,7 @@ describe("the client", { concurrency: 4 }, () => {
     await until(() => client.unread === 37 && client.state === "connected");
     // A second sync comes if the server is slow to confirm the hints.
     const calls = await takeCalls(client);
-    assert.deepEqual(
-      [new Set(calls), calls.length <= 2],
-      [new Set([way === "released" ? "conversations" : "sync"]), true],
-    );
+    assert.deepEqual([new Set(calls), calls.length <= 2], [new Set(["sync"]), true]);
     assert.deepEqual(seqs(teamOf(client)), ["32"]);
     await post(team, ben, { type: 1, content: "@ann", mention: { uids: [ann] } });
     await until(() => teamOf(client).isMentioned);
@@ -141,7 +138,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual(events, ["one", "update 1", "two", "three"]);
   });
 
-  scenario("a stream that began while offline has its text", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("a stream that began while offline has its text", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     const client = await logIn(ann);
     const chat = teamOf(client);
     const stream = { ...team, from_uid: ben, client_msg_no: `stream-${ben}` };
@@ -202,7 +199,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([ids(client), chat.error], [[chat.id], undefined]);
   });
 
-  scenario("badges and settings follow on a second device", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("badges and settings follow on a second device", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     const [phone, laptop] = [await logIn(ann), await logIn(ann)];
     const [chat, other] = [teamOf(phone), teamOf(laptop)];
     assert.deepEqual([ids(laptop), other.memberCount], [[chat.id], 2]);
@@ -249,7 +246,7 @@ describe("the client", { concurrency: 4 }, () => {
     });
   }
 
-  scenario("an own message that a read finds first lists its chat", WITH_SYNC, async ({ ann, ben, logIn }) => {
+  scenario("an own message that a read finds first lists its chat", WAYS, async ({ ann, ben, logIn }) => {
     await post(person(ann), ben, "first");
     const [client, other] = [await logIn(ann), await logIn(ben)];
     const chat = client.chat(ben);
@@ -263,7 +260,7 @@ describe("the client", { concurrency: 4 }, () => {
     await until(() => ids(client).includes(ben) && chat.lastMessage.state === "sent");
   });
 
-  scenario("each switch shows at once and on a second device", WITH_SYNC, async ({ ann, logIn, teamOf }) => {
+  scenario("each switch shows at once and on a second device", WAYS, async ({ ann, logIn, teamOf }) => {
     const [phone, laptop] = [await logIn(ann), await logIn(ann)];
     const [chat, other] = [teamOf(phone), teamOf(laptop)];
     const allOff = getSwitches(chat);
@@ -282,36 +279,35 @@ describe("the client", { concurrency: 4 }, () => {
     assert.throws(() => setSwitch(chat, "deleted", true), { name: "TypeError", message: /muted, pinned/ });
   });
 
-  scenario("a switch that an older server lacks is off", ["forwarded"], async ({ ann, team, logIn, teamOf }) => {
-    await api.conversationsSet({ ...team, uid: ann, muted: 1, pinned: 1 });
+  scenario("a backend without sync gets an error that names the remedy", ["forwarded"], async ({ ann, logIn }) => {
     const server = createBackend(api, ann, { wsUrl: NODES });
-    const backend = async (name, body) => {
-      if (name === "set_chat") {
-        throw new BackendError("name muted or deleted", 400);
-      }
-      const answer = await server(name, body);
-      return name === "sync" ? { ...answer, chats: answer.chats.map(({ pinned, ...entry }) => entry) } : answer;
-    };
-    const chat = teamOf(await logIn(ann, { backend }));
-    assert.deepEqual([getSwitches(chat).muted, getSwitches(chat).pinned], [true, false]);
-    const refused = setSwitch(chat, "pinned", true);
-    assert.equal(getSwitches(chat).pinned, true);
-    await assert.rejects(refused, { status: 400 });
-    assert.equal(getSwitches(chat).pinned, false);
-  });
-
-  scenario("a back end without sync shows switches too", ["forwarded"], async ({ ann, ben, team, logIn, teamOf }) => {
-    await post(team, ben, "hello");
-    await api.conversationsSet({ ...team, uid: ann, muted: 1 });
-    const server = createBackend(api, ann, { wsUrl: NODES });
-    const backend = async (name, body) =>
-      name === "session" ? { ...(await server(name, body)), calls: [] } : server(name, body);
+    const session = { ...(await server("session", {})), calls: ["conversations", "history"] };
+    const backend = await listen((request, response) => {
+      const isSession = request.url === "/session";
+      response.writeHead(isSession ? 200 : 404).end(isSession ? JSON.stringify(session) : "Not found");
+    });
     const client = await logIn(ann, { backend });
-    const { muted, pinned } = getSwitches(teamOf(client));
-    assert.deepEqual([client.supports("sync"), muted, pinned], [false, true, false]);
+    const reported = new Promise((resolve) => client.on("error", resolve));
+    await client.refresh();
+    const { code, message } = await reported;
+    assert.deepEqual([code, client.state], ["unknown_call", "connected"]);
+    assert.match(message, /does not forward the call sync: forward it to POST \/user\/call/);
   });
 
-  scenario("an expired login stops the client", WITH_BACKEND, async ({ ann, logIn }) => {
+  scenario("replies to the system account reach its chat under both names", WAYS, async ({ ann, logIn }) => {
+    const client = await logIn(ann);
+    const chat = client.chat("");
+    await open(chat);
+    await post(person(ann), undefined, "one");
+    await chat.send("a");
+    await client.chat("____system").send("b");
+    await post(person(ann), undefined, "two");
+    await client.refresh();
+    assert.deepEqual(texts(chat.messages), ["one", "a", "b", "two"]);
+    assert.ok(chat.messages.every((each) => each.channelId === ""));
+  });
+
+  scenario("an expired login stops the client", ["forwarded"], async ({ ann, logIn }) => {
     for (const [status, refusedCall] of [
       [401, /./],
       [403, /session/],
@@ -464,7 +460,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual(seqs(chat), numbers(1, 31));
   });
 
-  scenario("search, members and presence", WITH_SYNC, async ({ ann, ben, logIn, teamOf }) => {
+  scenario("search, members and presence", WAYS, async ({ ann, ben, logIn, teamOf }) => {
     await post(person(ann), ben, "the needle");
     const client = await logIn(ann);
     let hit;
@@ -494,7 +490,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([...refusals], ["rate_limited"]);
   });
 
-  scenario("a long list is usable after its first page", WITH_SYNC, async ({ ann, ben, create }) => {
+  scenario("a long list is usable after its first page", WAYS, async ({ ann, ben, create }) => {
     await writeFromMany(ann, ben, 450);
     const client = await create(ann, { chatCount: Infinity });
     const texts = [];
@@ -512,7 +508,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert(client.network.bodies.at(-1).chats);
   });
 
-  scenario("a list goes on after its end, with one more pass", WITH_SYNC, async ({ ann, ben, logIn }) => {
+  scenario("a list goes on after its end, with one more pass", WAYS, async ({ ann, ben, logIn }) => {
     await writeFromMany(ann, ben, 450);
     const client = await logIn(ann, { chatCount: 5 });
     const texts = [];
@@ -532,7 +528,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([client.chats.length, client.unread, texts], [451, 450, []]);
   });
 
-  scenario("a chat after the end delivers at once, and opens", WITH_SYNC, async ({ ann, ben, logIn }) => {
+  scenario("a chat after the end delivers at once, and opens", WAYS, async ({ ann, ben, logIn }) => {
     await writeFromMany(ann, ben, 6);
     const client = await logIn(ann, { chatCount: 2 });
     const [writer, opened] = numbers(1, 6)
@@ -554,7 +550,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([client.unread, await takeCalls(client)], [7, ["sync", "changes"]]);
   });
 
-  scenario("a bot gets all unread chats, and a list only those", WITH_SYNC, async ({ ann, ben, create, logIn }) => {
+  scenario("a bot gets all unread chats, and a list only those", WAYS, async ({ ann, ben, create, logIn }) => {
     await writeFromMany(ann, ben, 210);
     await api.conversationsClearUnread({ uid: ann, ...person(`${ben}-1`) });
     const bot = await create(ann, { chatCount: 3, start: "unread" });
@@ -565,7 +561,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual(ids(await logIn(ann, { unreadOnly: true })).sort(), senders.sort());
   });
 
-  scenario("a bot's answer before a crash hides no question", WITH_SYNC, async ({ ann, ben, create, logIn }) => {
+  scenario("a bot's answer before a crash hides no question", WAYS, async ({ ann, ben, create, logIn }) => {
     const restart = async (positions) => {
       const bot = await create(ann, { start: "unread", positions });
       const questions = [];
@@ -585,7 +581,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual(await restart({}), []);
   });
 
-  scenario("a bot repeats no chat that is older than its positions", WITH_SYNC, async ({ ann, ben, create }) => {
+  scenario("a bot repeats no chat that is older than its positions", WAYS, async ({ ann, ben, create }) => {
     await post(person(ann), ben, "old");
     await post(person(ben), ann, "the answer");
     const { timestamp } = (await api.conversationSync({ uid: ann, msg_count: 1 })).find(
@@ -604,7 +600,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([received, stored.has(0)], [["new"], false]);
   });
 
-  scenario("a new chat that needs no read is in the positions", WITH_SYNC, async ({ ann, ben, logIn }) => {
+  scenario("a new chat that needs no read is in the positions", WAYS, async ({ ann, ben, logIn }) => {
     const client = await logIn(ann);
     const received = [];
     client.on("message", ({ text }) => received.push(text));
@@ -618,7 +614,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.equal(client.positions[`1:${ben}`], 2);
   });
 
-  scenario("stale chats are synced by name in one call", WITH_SYNC, async ({ ann, ben, logIn }) => {
+  scenario("stale chats are synced by name in one call", WAYS, async ({ ann, ben, logIn }) => {
     const client = await logIn(ann);
     client.network.bodies = [];
     const release = client.network.holdCalls();
@@ -630,25 +626,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert(client.network.bodies.length <= 2 && client.network.bodies.every((body) => body.chats ?? body.channel_id));
   });
 
-  scenario("later pages may reach a node of version 0.5", ["forwarded"], async ({ ann, ben, team, logIn, teamOf }) => {
-    await writeFromMany(ann, ben, 5);
-    await postMany(team, ben, 3);
-    const server = createBackend(api, ann, { wsUrl: NODES });
-    const backend = async (name, { chats, ...body }) => {
-      if (name === "messages") {
-        throw new BackendError("there is no call messages", 404, "unknown_call");
-      }
-      const answer = await server(name, chats ? { have: body.have } : body);
-      // A pass reaches a new node, and only names its chats.
-      const toName = (entry) => [entry.channel_id, entry.channel_type, entry.last_seq];
-      return answer.rest && !body.channel_id ? { ...answer, chats: [], rest: answer.chats.map(toName) } : answer;
-    };
-    const client = await logIn(ann, { backend });
-    assert.deepEqual([client.chats.length, client.unread], [6, 8]);
-    assert.equal(`${(await teamOf(client).fetchMessages([3, 9, 1])).map((each) => each.messageSeq)}`, "1,3");
-  });
-
-  scenario("a cut preview stays out of the messages", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("a cut preview stays out of the messages", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     const [first, second, third] = ["first", "second", "third"].map((word) => word.repeat(20));
     await post(team, ben, first);
     const client = await logIn(ann, { previewBytes: 40 });
@@ -681,7 +659,7 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual([beyond, unread, unread_beyond], [1, undefined, undefined]);
   });
 
-  scenario("only a small group is opened with read counts", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("only a small group is opened with read counts", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     await post(team, ann, "who reads this?");
     const countOfNewDevice = async () => {
       const chat = teamOf(await logIn(ann));

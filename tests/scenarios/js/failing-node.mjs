@@ -1,7 +1,6 @@
 /** Connects to the first node of WUKONG_API. A line on the standard input says that this node has failed. */
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { WebSocket } from "ws";
 import { WukongClient } from "wukong-im-client";
 import { createBackend, signToken, WukongApi } from "wukong-im-client/backend";
 import { until } from "./setup.mjs";
@@ -23,7 +22,7 @@ const clients = [
       token: await signToken(tokenSecret, routed),
     }),
   },
-].map((options) => Object.assign(new WukongClient({ WebSocket, ...options }), { texts: [] }));
+].map((options) => Object.assign(new WukongClient(options), { texts: [] }));
 for (const client of clients) {
   client.on("message", (message) => client.texts.push(message.text));
   client.start();

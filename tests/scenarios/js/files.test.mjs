@@ -1,20 +1,17 @@
 /** Files in the store of a real server, which takes 100 KiB in a file and 1 MiB from a user in a day. */
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
-import { WebSocket } from "ws";
 import { errorCode, GROUP } from "wukong-im-client";
-import { signToken } from "wukong-im-client/backend";
-import * as released from "./released-0.7/wukong-client.js";
-import { scenario, WITH_SYNC } from "./scenario.mjs";
+import { scenario } from "./scenario.mjs";
 import { api, serve, until } from "./setup.mjs";
 import { MemoryStorage } from "./storages.mjs";
-import { cut, NODES, open, untilSynced } from "./ways.mjs";
+import { NODES, open, WAYS } from "./ways.mjs";
 
 const textFile = (text = "bytes") => new File([text], "a.txt", { type: "text/plain" });
 const download = async ({ url }) => Buffer.from(await (await fetch(url)).arrayBuffer());
 const listActions = (storage) => [...storage.values].filter(([key]) => key.startsWith("wukong-outbox:"));
 
-scenario("a file reaches the others, and goes with its message", WITH_SYNC, async ({ ann, ben, logIn, teamOf }) => {
+scenario("a file reaches the others, and goes with its message", WAYS, async ({ ann, ben, logIn, teamOf }) => {
   const client = await logIn(ann);
   const [chat, theirs] = [client, await logIn(ben)].map(teamOf);
   await open(theirs);
@@ -28,7 +25,7 @@ scenario("a file reaches the others, and goes with its message", WITH_SYNC, asyn
   assert.equal((await fetch(url)).status, 404);
 });
 
-scenario("the limits of a file and of a day have their codes", WITH_SYNC, async ({ ann, logIn, teamOf }) => {
+scenario("the limits of a file and of a day have their codes", WAYS, async ({ ann, logIn, teamOf }) => {
   const chat = teamOf(await logIn(ann));
   assert.equal(await chat.sendFile(textFile("x".repeat(100 * 1024 + 1))).catch(errorCode), "too_large");
   // Each counts as 256 KiB.
@@ -49,7 +46,7 @@ scenario("a used address is replaced", ["forwarded"], async ({ ann, logIn, teamO
   assert.equal(`${await download(teamOf(client).lastMessage.file)}`, "bytes");
 });
 
-scenario("a file from an offline start arrives once, though its acknowledgement is lost", WITH_SYNC, async (tools) => {
+scenario("a file from an offline start arrives once, though its acknowledgement is lost", WAYS, async (tools) => {
   const { ann, ben, create, logIn, teamOf } = tools;
   const options = { uid: ann, storage: new MemoryStorage(), keepFailed: true };
   const first = await logIn(ann, options);
@@ -77,35 +74,6 @@ scenario("a file from an offline start arrives once, though its acknowledgement 
   await until(() => theirs.lastMessage.text === "last");
   const shown = theirs.messages.map(async ({ file, text }) => (file ? `${await download(file)}` : text));
   assert.deepEqual(await Promise.all(shown), ["bytes", "after it", "last"]);
-});
-
-scenario("a tab of 0.7 sends an uploaded file, and fails a waiting one visibly", ["connection"], async (tools) => {
-  const { ann, team, logIn, teamOf } = tools;
-  const options = { storage: new MemoryStorage(), keepFailed: true };
-  const client = await logIn(ann, options);
-  options.storage.intercept = (name) => name === "removeItem" && cut(client);
-  teamOf(client).sendFile(textFile("uploaded"));
-  await until(() => client.network.isCut);
-  options.storage.intercept = () => {};
-  teamOf(client).sendFile(textFile("waiting"));
-  await until(() => [...options.storage.values.values()].includes(btoa("waiting")));
-  client.stop();
-
-  const token = await signToken(process.env.WUKONG_SECRET, ann);
-  const old = new released.WukongClient({ url: NODES, uid: ann, token, WebSocket, ...options });
-  try {
-    await untilSynced(old, () => old.start());
-    const shown = old.chat(team.channel_id, GROUP);
-    await open(shown);
-    await until(() => shown.messages.map((each) => each.state).join() === "sent,failed");
-  } finally {
-    old.stop();
-  }
-
-  const chat = teamOf(await logIn(ann, options));
-  await open(chat);
-  await chat.retry(chat.messages[1]);
-  assert.deepEqual((await Promise.all(chat.messages.map((each) => download(each.file)))).join(), "uploaded,waiting");
 });
 
 scenario("a handler takes files only with its grant and its rules", ["connection"], async (tools) => {

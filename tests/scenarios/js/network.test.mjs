@@ -1,7 +1,6 @@
 /** The client on slow, silent and broken networks. The tests wait for real time limits, so all run at once. */
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
-import { WebSocket } from "ws";
 import { WukongClient } from "wukong-im-client";
 import { createBackend, createHandler, signToken } from "wukong-im-client/backend";
 import { Link } from "./link.mjs";
@@ -18,15 +17,6 @@ after(() => {
   }
 });
 
-/** As with a server of version 0.5, which ignores these two fields. */
-class OldSocket extends WebSocket {
-  send(text) {
-    super.send(
-      JSON.stringify(JSON.parse(text), (key, value) => (/^(parts|page_bytes)$/.test(key) ? undefined : value)),
-    );
-  }
-}
-
 const createUid = (name) => `${name}-${WukongClient.newNumber().slice(-8)}`;
 const isOnline = async (uid) => (await api.userOnlinestatus([uid])).length > 0;
 
@@ -35,7 +25,7 @@ async function create(options = {}, link = new Link()) {
   const uid = options.uid ?? createUid("ann");
   const token = () => signToken(process.env.WUKONG_SECRET, uid);
   const login = options.backend ? {} : { url: await link.route(NODES[0]), uid, token };
-  const client = Object.assign(new WukongClient({ ...login, WebSocket, ...options }), { link, drops: [] });
+  const client = Object.assign(new WukongClient({ ...login, ...options }), { link, drops: [] });
   client.on("state", ({ state, reason }) => state === "waiting" && client.drops.push(reason));
   endings.push(() => {
     client.stop();
@@ -89,24 +79,11 @@ describe("the client", { concurrency: true }, () => {
     assert.deepEqual([texts(chat.messages), client.drops], [[LARGE], []]);
   });
 
-  for (const [server, socketClass] of Object.entries({ current: WebSocket, old: OldSocket })) {
-    test(`keeps its connection while a large message leaves slowly (${server} server)`, async () => {
-      const client = await logIn({ WebSocket: socketClass });
-      client.link.upBytesPerS = SLOW_BYTES_PER_S;
-      await Promise.all([client.chat("ben").send(LARGE), client.chat("cy").send("later")]);
-      assert.deepEqual(client.drops, []);
-    });
-  }
-
-  test("waits longer after a timeout until an old server's large answer has arrived", async () => {
-    const uid = createUid("ann");
-    await post(person(uid), "ben", LARGE.slice(0, 200_000));
-    const client = await create({ uid, WebSocket: OldSocket }, new Link({ downBytesPerS: SLOW_BYTES_PER_S }));
-    // Otherwise the abandoned answer would still share the link.
-    client.on("state", ({ state }) => (state === "waiting" ? client.link.cut() : client.link.restore()));
-    client.start();
-    await until(() => client.state === "connected");
-    assert.deepEqual([client.chats.length, client.drops], [1, ["no answer"]]);
+  test("keeps its connection while a large message leaves slowly", async () => {
+    const client = await logIn();
+    client.link.upBytesPerS = SLOW_BYTES_PER_S;
+    await Promise.all([client.chat("ben").send(LARGE), client.chat("cy").send("later")]);
+    assert.deepEqual(client.drops, []);
   });
 
   for (const direction of ["up", "down"]) {

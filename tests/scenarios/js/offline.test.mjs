@@ -5,10 +5,8 @@ import { GROUP, WukongClient } from "wukong-im-client";
 import { createBackend, signToken } from "wukong-im-client/backend";
 import { api, until } from "./setup.mjs";
 import { MemoryStorage } from "./storages.mjs";
-import { createClient, cut, group, NODES, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
+import { createClient, cut, group, NODES, numbers, open, person, post, texts, untilSynced, WAYS } from "./ways.mjs";
 
-const WAYS = process.env.WUKONG_WAYS.split(",");
-const WITH_SYNC = ["connection", "forwarded"];
 const ONE_WAY = ["connection"];
 const clients = [];
 after(() => {
@@ -19,7 +17,7 @@ after(() => {
 
 /** Defines a test for each way. Ann's clients share `storage`, and Ben has written "one" to "three" to their `team`. */
 function scenario(title, ways, body) {
-  for (const way of ways.filter((each) => WAYS.includes(each))) {
+  for (const way of ways) {
     test(`${title} (${way})`, async () => {
       const suffix = WukongClient.newNumber().slice(0, 8);
       const [ann, ben, id] = ["ann", "ben", "team"].map((name) => `${name}-${suffix}`);
@@ -71,7 +69,7 @@ function withChecksums(text) {
 }
 
 describe("the stored chats", { concurrency: 4 }, () => {
-  scenario("a start without a network shows the list, messages and names", WITH_SYNC, async (given) => {
+  scenario("a start without a network shows the list, messages and names", WAYS, async (given) => {
     const { ann, ben, team, sent, storage, logIn, startOffline, teamOf } = given;
     await api.messageReact({ ...team, login_uid: ben, message_id: sent[0].message_id, emoji: "👍" });
     await api.messagePin({ ...team, login_uid: ben, message_id: sent[1].message_id });
@@ -124,7 +122,7 @@ describe("the stored chats", { concurrency: 4 }, () => {
     await until(() => first.state === "stopped");
   });
 
-  scenario("the next start sends only tags and cursors", WITH_SYNC, async (given) => {
+  scenario("the next start sends only tags and cursors", WAYS, async (given) => {
     const { ben, team, sent, visit, startOffline, teamOf } = given;
     await visit();
     await api.messageReact({ ...team, login_uid: ben, message_id: sent[0].message_id, emoji: "👍" });
@@ -162,7 +160,7 @@ describe("the stored chats", { concurrency: 4 }, () => {
   }
 
   for (const [where, firstUnreadSeq] of Object.entries({ "on another device": 4, "on this device": 1, nowhere: 1 })) {
-    scenario(`the first sync puts the stored line at ${firstUnreadSeq} if read ${where}`, WITH_SYNC, async (given) => {
+    scenario(`the first sync puts the stored line at ${firstUnreadSeq} if read ${where}`, WAYS, async (given) => {
       const { ann, ben, team, visit, startOffline, teamOf } = given;
       await visit();
       const client = await startOffline();
@@ -284,15 +282,6 @@ describe("the stored chats", { concurrency: 4 }, () => {
     assert.equal(teamOf(client).messages[0].text, "text one");
   });
 
-  scenario("a back end without sync leaves only last messages in the storage", ["released"], async (given) => {
-    const { storage, logIn, teamOf } = given;
-    const client = await logIn();
-    await open(teamOf(client));
-    await client.refresh();
-    await until(() => storage.has("text three"));
-    assert.ok(!storage.has("text one"));
-  });
-
   scenario("the messages of an earlier epoch leave the storage", ["forwarded"], async (given) => {
     const { ann, storage, visit, startOffline, teamOf } = given;
     await visit();
@@ -312,7 +301,7 @@ describe("the stored chats", { concurrency: 4 }, () => {
 
   for (const isConnected of [false, true]) {
     const when = isConnected ? "while connected" : "before the start";
-    scenario(`a ban ${when} empties the storage`, WITH_SYNC, async ({ ann, storage, visit, create, logIn }) => {
+    scenario(`a ban ${when} empties the storage`, WAYS, async ({ ann, storage, visit, create, logIn }) => {
       await visit();
       const client = isConnected ? await logIn() : await create();
       await api.userBan({ uid: ann });
@@ -375,7 +364,7 @@ describe("the stored chats", { concurrency: 4 }, () => {
     await until(() => assert.ok(!storage.has("text one")) || storage.has("later"));
   });
 
-  scenario("after random changes and restarts, a client equals a new one", WITH_SYNC, async (given) => {
+  scenario("after random changes and restarts, a client equals a new one", WAYS, async (given) => {
     const { ann, ben, team, sent, storage, create, logIn, teamOf } = given;
     let seed = Number(process.env.SEED ?? 1);
     const draw = (count) => {
@@ -470,7 +459,7 @@ describe("the stored chats", { concurrency: 4 }, () => {
     });
   }
 
-  scenario("a user never sees the copy of another one", WITH_SYNC, async ({ ann, storage, visit, create, start }) => {
+  scenario("a user never sees the copy of another one", WAYS, async ({ ann, storage, visit, create, start }) => {
     await visit();
     const [key, text] = storage.chats;
     storage.values.set(key.replace(ann, `other-${ann}`), text);

@@ -3,10 +3,10 @@ import assert from "node:assert/strict";
 import { describe } from "node:test";
 import { ActionFailed, BackendError, decode, encode, getSwitches, setSwitch } from "wukong-im-client";
 import { signToken } from "wukong-im-client/backend";
-import { scenario, WAYS, WITH_SYNC } from "./scenario.mjs";
+import { scenario } from "./scenario.mjs";
 import { api, listen, until } from "./setup.mjs";
 import { createWebStorage, MemoryStorage } from "./storages.mjs";
-import { cut, numbers, open, post, texts, untilSynced } from "./ways.mjs";
+import { cut, numbers, open, post, texts, untilSynced, WAYS } from "./ways.mjs";
 
 const ONE_WAY = ["connection"];
 const CHANGES = /^(read|unread|set_chat|edit|recall|react|pin|unpin)$/;
@@ -43,7 +43,7 @@ async function serveUploads(answer = ignore) {
 }
 
 describe("the outbox", { concurrency: 4 }, () => {
-  scenario("shows all actions at once, also after a reload", WITH_SYNC, async (context) => {
+  scenario("shows all actions at once, also after a reload", WAYS, async (context) => {
     const { ann, ben, team, create, logIn, teamOf } = context;
     await post(team, ann, "tree");
     await post(team, ann, "wrong chat");
@@ -136,7 +136,7 @@ describe("the outbox", { concurrency: 4 }, () => {
     assert.equal(chat.messages.find((each) => each.error).error.message, "the file was not kept");
   });
 
-  scenario("marks as read only what the user saw", WAYS, async ({ way, ann, ben, team, logIn, teamOf }) => {
+  scenario("marks as read only what the user saw", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     await post(team, ben, "seen");
     const client = await logIn(ann);
     cut(client);
@@ -145,10 +145,8 @@ describe("the outbox", { concurrency: 4 }, () => {
     client.network.calls = [];
     reconnect(client);
     const [{ reason }] = await Promise.allSettled(marks);
-    // The back end of version 0.4 can only mark all.
-    const expected = way === "released" ? [2, "chat_changed"] : [1, undefined];
     const callsCount = client.network.calls.filter((name) => name === "read").length;
-    assert.deepEqual([(await readEntry(ann, team)).unread, reason?.code], expected);
+    assert.deepEqual([(await readEntry(ann, team)).unread, reason], [1, undefined]);
     assert(callsCount <= 2, "the marks that wait share a call");
   });
 
@@ -171,7 +169,7 @@ describe("the outbox", { concurrency: 4 }, () => {
     }
   });
 
-  scenario("deletes no message that came while it waited", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("deletes no message that came while it waited", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     await post(team, ben, "seen");
     const client = await logIn(ann);
     cut(client);
@@ -327,7 +325,7 @@ describe("tabs", { concurrency: 4 }, () => {
     });
   }
 
-  scenario("stop together at a logout, but not those of other users", WITH_SYNC, async ({ ann, ben, logIn }) => {
+  scenario("stop together at a logout, but not those of other users", WAYS, async ({ ann, ben, logIn }) => {
     const storage = new MemoryStorage();
     const [first, second, ofBen] = await Promise.all([ann, ann, ben].map((uid) => logIn(uid, { storage })));
     const stopped = new Promise((resolve) => second.on("state", resolve));
@@ -347,7 +345,7 @@ describe("tabs", { concurrency: 4 }, () => {
     await until(() => tab.state === "stopped");
   });
 
-  scenario("send for one that is offline, with one upload", WITH_SYNC, async ({ ann, team, logIn, teamOf }) => {
+  scenario("send for one that is offline, with one upload", WAYS, async ({ ann, team, logIn, teamOf }) => {
     const { bodies, upload } = await serveUploads();
     const options = { storage: new MemoryStorage(), upload };
     const [offline, online] = [await logIn(ann, options), await logIn(ann, options)];

@@ -1,10 +1,9 @@
 /** Files of a real server with `wukong.files.access: members`, over the connection and through a handler. */
 import assert from "node:assert/strict";
 import { createBackend } from "wukong-im-client/backend";
-import * as released from "./released-0.8/backend.js";
-import { scenario, WITH_SYNC } from "./scenario.mjs";
-import { api, listen, serve, until } from "./setup.mjs";
-import { NODES, open, post } from "./ways.mjs";
+import { scenario } from "./scenario.mjs";
+import { api, serve, until } from "./setup.mjs";
+import { NODES, open, post, WAYS } from "./ways.mjs";
 
 const picture = () => new File(["pixels"], "午餐 (1).png", { type: "image/png" });
 
@@ -21,7 +20,7 @@ async function findPicture(chat) {
   return chat.lastMessage.image;
 }
 
-scenario("each member has a key of their own, which ends with the membership", WITH_SYNC, async (tools) => {
+scenario("each member has a key of their own, which ends with the membership", WAYS, async (tools) => {
   const { ann, ben, team, logIn, teamOf } = tools;
   const [chat, theirs] = [await logIn(ann), await logIn(ben)].map(teamOf);
   await chat.sendFile(picture());
@@ -38,7 +37,7 @@ scenario("each member has a key of their own, which ends with the membership", W
   assert.equal(await download((await findPicture(theirs)).url), "pixels");
 });
 
-scenario("neither a quote nor a forward shows a picture from deleted history", WITH_SYNC, async (tools) => {
+scenario("neither a quote nor a forward shows a picture from deleted history", WAYS, async (tools) => {
   const { ann, ben, logIn, teamOf } = tools;
   const [chat, theirs] = [await logIn(ann), await logIn(ben)].map(teamOf);
   await chat.sendFile(picture());
@@ -67,12 +66,12 @@ scenario("a handler judges keys as history, and vouches for a guest", ["connecti
   assert.equal(await download((await findPicture(teamOf(client))).url), "pixels");
 });
 
-scenario("a handler of 0.8 causes one error that says what to do", ["connection"], async (tools) => {
+scenario("a backend without file_urls causes one error that says what to do", ["connection"], async (tools) => {
   const { ann, ben, team, logIn, teamOf } = tools;
   const chat = teamOf(await logIn(ann));
   await chat.sendFile(picture());
-  const oldApi = new released.WukongApi({ url: process.env.WUKONG_API, token: process.env.WUKONG_TOKEN });
-  const backend = await listen(released.createHandler(oldApi, { authenticate: () => ben, wsUrl: NODES }));
+  const server = createBackend(api, ben, { wsUrl: NODES });
+  const backend = (name, body) => server(name === "file_urls" ? "unknown" : name, body);
   const client = await logIn(ben, { backend });
   const errors = [];
   client.on("error", (error) => errors.push(error.message));
@@ -81,5 +80,5 @@ scenario("a handler of 0.8 causes one error that says what to do", ["connection"
   await until(() => teamOf(client).lastMessage.text === "again");
   await teamOf(client).fetchMessages([2]);
   assert.equal(errors.length, 1);
-  assert.match(errors[0], /upgrade its wukong-im-client to 0\.9/);
+  assert.match(errors[0], /forward file_urls like the history call/);
 });

@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { describe } from "node:test";
 import { BackendError } from "wukong-im-client";
-import { scenario, WAYS, WITH_SYNC } from "./scenario.mjs";
+import { scenario } from "./scenario.mjs";
 import { api, until } from "./setup.mjs";
-import { cut, open, post } from "./ways.mjs";
+import { cut, open, post, WAYS } from "./ways.mjs";
 
 const ONE_WAY = ["connection"];
 
@@ -72,7 +72,7 @@ describe("a quote", { concurrency: 4 }, () => {
     );
   });
 
-  scenario("is missing once the user has deleted the chat", WITH_SYNC, async ({ ann, ben, team, logIn, teamOf }) => {
+  scenario("is missing once the user has deleted the chat", WAYS, async ({ ann, ben, team, logIn, teamOf }) => {
     const original = await post(team, ben, "noon?");
     const chat = teamOf(await logIn(ann));
     await open(chat);

@@ -1,12 +1,9 @@
-/** Tests that run for each way of making calls that WUKONG_WAYS names. */
+/** Tests that run for each way of making calls. */
 import { after, test } from "node:test";
 import { GROUP, WukongClient } from "wukong-im-client";
 import { api } from "./setup.mjs";
 import { createClient, group, untilSynced } from "./ways.mjs";
 
-export const WAYS = process.env.WUKONG_WAYS.split(",");
-export const WITH_SYNC = ["connection", "forwarded"];
-export const WITH_BACKEND = ["forwarded", "released"];
 const clients = [];
 after(() => {
   for (const client of clients) {
@@ -16,7 +13,7 @@ after(() => {
 
 /** Defines a test for each way. It gets the group `team` of the new users `ann` and `ben`. */
 export function scenario(title, ways, body) {
-  for (const way of ways.filter((each) => WAYS.includes(each))) {
+  for (const way of ways) {
     test(`${title} (${way})`, async () => {
       const suffix = WukongClient.newNumber().slice(0, 8);
       const [ann, ben, id] = ["ann", "ben", "team"].map((name) => `${name}-${suffix}`);

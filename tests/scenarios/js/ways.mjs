@@ -5,6 +5,7 @@ import { createBackend, signToken } from "wukong-im-client/backend";
 import { api, until } from "./setup.mjs";
 
 export const NODES = process.env.WUKONG_WS.split(",");
+export const WAYS = ["connection", "forwarded"];
 export const GRANTS = [
   "read",
   "write",
@@ -105,23 +106,17 @@ class Network {
   }
 }
 
-async function optionsOf(way, uid, urls, network) {
-  if (way === "connection") {
-    return { url: urls, uid, token: () => signToken(process.env.WUKONG_SECRET, uid) };
-  }
-  if (way === "forwarded") {
-    return { backend: network.wrap(createBackend(api, uid, { wsUrl: urls, grants: GRANTS })), hideDeleted: true };
-  }
-  const released = await import("./released/backend.js");
-  const releasedApi = new released.WukongApi({ url: process.env.WUKONG_API, token: process.env.WUKONG_TOKEN });
-  return { backend: network.wrap(released.createBackend(releasedApi, uid, { wsUrl: urls })) };
+function optionsOf(way, uid, urls, network) {
+  return way === "connection"
+    ? { url: urls, uid, token: () => signToken(process.env.WUKONG_SECRET, uid) }
+    : { backend: network.wrap(createBackend(api, uid, { wsUrl: urls, grants: GRANTS })), hideDeleted: true };
 }
 
-/** Returns a stopped client with its `network`. way: "connection", "forwarded", or "released" for the back end of 0.4. */
-export async function createClient(way, uid, { urls = NODES, ...options } = {}) {
+/** Returns a stopped client with its `network`. way: one of WAYS. */
+export async function createClient(way, uid, { urls = NODES, Client = WukongClient, ...options } = {}) {
   const network = new Network();
-  const own = { ...(await optionsOf(way, uid, urls, network)), WebSocket: network.socketClass };
-  return Object.assign(new WukongClient({ ...own, ...options }), { network });
+  const own = { ...optionsOf(way, uid, urls, network), WebSocket: network.socketClass };
+  return Object.assign(new Client({ ...own, ...options }), { network });
 }
 
 /** Runs the action, and waits until the client has logged in and caught up. */

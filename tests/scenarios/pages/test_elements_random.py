@@ -2,7 +2,7 @@
 
 After each round the page shows what a new device shows, and no message is read that was never on its screen.
 Each photo arrives once, and its recall ends both of its URLs. Even seeds have private files.
-SEEDS=1-20 runs further seeds. RELEASE=0.7 runs them with that release's built files, whose faults they should find.
+SEEDS=1-20 runs further seeds.
 """
 
 import asyncio
@@ -11,7 +11,6 @@ import contextlib
 import functools
 import itertools
 import json
-import os
 import random
 import time
 from collections.abc import Callable, Iterator
@@ -28,18 +27,14 @@ from tests.scenarios.elements_site import Site, open_site, serving, wait_for_fra
 from tests.support.browser import AWAY, DESKTOP, TIMEOUT_S
 from tests.support.files import download, file_settings
 from tests.support.photos import LATITUDE, save_photos
-from tests.support.released import released_program
 from tests.support.seeds import seeds
-from tests.support.server import ROOT, ServerProcess
+from tests.support.server import ServerProcess
 
 pytestmark = pytest.mark.timeout(900)
-RELEASE = os.environ.get("RELEASE", "")
 WITNESS = Path(__file__).parent.parent / "js/elements-witness.js"
 ROUNDS_COUNT, STEPS_COUNT = 3, 14
 INTERRUPTIONS = ("none", "preparation", "upload")
 """For the photo of each round: the step during which the page reloads."""
-# A release is expected to fail, and each difference waits for this long.
-SETTLE_S = 10 if RELEASE else TIMEOUT_S
 HEIGHT_LIMIT_PX = 10 * DESKTOP[1]
 
 
@@ -338,7 +333,7 @@ class World:
         while self.streams:
             await self.send_event(self.streams.pop(), self.rng.choice(("stream.close", "stream.cancel")), {})
         await self.page.evaluate("startNewDevice()")
-        deadline = time.monotonic() + SETTLE_S
+        deadline = time.monotonic() + TIMEOUT_S
         while (fault := self.compare(await self.page.evaluate("describeDevices()"))) and time.monotonic() < deadline:
             await asyncio.sleep(0.1)
         await self.page.evaluate("stopNewDevice()")
@@ -347,7 +342,7 @@ class World:
 
     async def wait_for_photos(self, group: Group) -> list[dict[str, Any]]:
         """Return the contents of Ann's photos with their message ids, once the server has each of them once."""
-        deadline, ann = time.monotonic() + SETTLE_S, self.site.ann
+        deadline, ann = time.monotonic() + TIMEOUT_S, self.site.ann
         while True:
             seqs = set(range(1, await self.admin.max_message_seq(group.id, 2) + 1)) - {
                 each.seq for each in group.posted
@@ -423,14 +418,14 @@ OTHER_STEPS = (
 async def test_a_page_shows_what_a_new_device_shows_and_reads_only_what_was_on_its_screen(
     nodes: Callable[[str], ServerProcess], browser: Browser, photo: bytes, seed: int
 ) -> None:
-    node = await asyncio.to_thread(nodes, "link" if seed % 2 or RELEASE else "members")
-    async with open_site(node, browser, released_program(RELEASE) if RELEASE else ROOT) as site:
+    node = await asyncio.to_thread(nodes, "link" if seed % 2 else "members")
+    async with open_site(node, browser) as site:
         world = World(site, seed)
         await world.begin()
         # A seed leaves out some kinds of steps, so that the others meet more often.
         kinds = [*COMMON_STEPS, *world.rng.sample(OTHER_STEPS, 7)]
         for interruption in world.rng.sample(INTERRUPTIONS, ROUNDS_COUNT):
-            photo_at = None if RELEASE else world.rng.randrange(STEPS_COUNT)
+            photo_at = world.rng.randrange(STEPS_COUNT)
             for index, step in enumerate(world.rng.choices(kinds, k=STEPS_COUNT)):
                 if index == photo_at:
                     print(f"seed {seed}: send_photo, reload during {interruption}")

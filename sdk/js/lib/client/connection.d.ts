@@ -8,6 +8,6 @@ export interface Login {
     token?: string | undefined;
     /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: the client's option, or 1 */
     deviceFlag?: number | undefined;
-    /** The calls that the back end serves. Without the list, the client uses those of version 0.4. */
+    /** The calls that the backend serves, for `client.supports`. A backend must serve `sync`, which loads the chats. */
     calls?: readonly string[] | undefined;
 }

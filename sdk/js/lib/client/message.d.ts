@@ -32,7 +32,7 @@ export interface Message extends CheckedContent {
     readonly isSending: boolean;
     /** Whether the message shows an edit, recall, reaction or pin of the user that the server has not confirmed yet. */
     readonly isChanging?: boolean;
-    /** Whether a bot's program has written the message. Only the server sets this, from log format 12 on. */
+    /** Whether a bot's program has written the message. Only the server sets this. */
     readonly isBot?: boolean;
     /** Whether a bot is still writing the message. */
     readonly isStreaming: boolean;

@@ -29,7 +29,7 @@ export interface Login {
   token?: string | undefined;
   /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: the client's option, or 1 */
   deviceFlag?: number | undefined;
-  /** The calls that the back end serves. Without the list, the client uses those of version 0.4. */
+  /** The calls that the backend serves, for `client.supports`. A backend must serve `sync`, which loads the chats. */
   calls?: readonly string[] | undefined;
 }
 
@@ -411,7 +411,6 @@ export class Connection {
 
   #onPart({ text, end }: { text: string; end?: boolean }): void {
     const joined = this.#unfinishedFrame + text;
-    this.#watchdog.hasParts = true;
     this.#unfinishedFrame = end ? "" : joined;
     if (end) {
       this.#receive(joined);

@@ -158,7 +158,7 @@ export function checkCopy(content: RawContent): Reply | undefined {
   );
 }
 
-/** @internal A server of 0.7 does not mark its bots' messages, so without the mark a stream stands for a bot. */
+/** @internal A streamed message counts as a bot's, also if a backend has written it without the mark. */
 export function isOfBot(message: { isBot?: boolean; isStreaming?: boolean; streamed?: string | undefined }): boolean {
   return message.isBot ?? (message.isStreaming || message.streamed !== undefined);
 }

@@ -45,7 +45,7 @@ export interface Options<Chat> {
   quoteCopy?: boolean | undefined;
   /** With a back end: hide the messages from before the user deleted a chat. Without one, they are always hidden. */
   hideDeleted?: boolean | undefined;
-  /** The WebSocket class. Node 20 has none, so pass that of the package "ws". */
+  /** The WebSocket class. Default: the global one */
   WebSocket?: (new (url: string) => unknown) | undefined;
   /** The adapter from "wukong-im-client/mini-program", which replaces WebSocket, fetch and the events of a page. */
   host?: Host | undefined;

@@ -1,13 +1,11 @@
 /**
  * Tells a dead connection from a slow one: after a ping, something must arrive in time.
  *
- * A server that sends parts is never silent for long, in whichever direction a large frame is under way. For an older
- * one, the limit follows the size of the client's requests, and doubles after a timeout.
+ * The server sends parts, so it is never silent for long, in whichever direction a large frame is under way.
  *
  * A user who waits for a send should not wait for that limit. If the pong is late, the client checks its other URLs, and
  * moves if one of them answers first. On a slow link the pong wins, because a new socket needs two round trips.
  */
-import { estimateTransferMs, Patience } from "./pace.js";
 import { Timer } from "./util.js";
 
 const PING_MS = 15_000;
@@ -23,8 +21,6 @@ const LATE_PONG_MS = 1_000;
 const FAST_ANSWER_MS = 1_000;
 /** A ping could wait behind more bytes of requests for longer than a new socket needs. */
 const SMALL_REQUESTS_BYTES = 8 * 1024;
-/** Enough for the largest answer at 64 kbit/s. */
-const PATIENCE_LIMIT = 16;
 
 export interface Watched {
   /** The size of the requests that are written and not answered. */
@@ -37,13 +33,11 @@ export interface Watched {
 }
 
 export class Watchdog {
-  hasParts = false;
   #watched: Watched;
   #openPingsCount = 0;
   /** When the login, or the oldest ping without a pong, was written. */
   #askedAtMs = 0;
   #isFast = false;
-  #patience = new Patience(PATIENCE_LIMIT);
   #pingTimer = new Timer();
   #probeTimer = new Timer();
   #silenceTimer = new Timer();
@@ -73,16 +67,8 @@ export class Watchdog {
   }
 
   ping(): void {
-    const openBytes = this.#watched.countOpenBytes();
-    if (this.hasParts || openBytes === 0) {
-      this.#silenceTimer.start(openBytes > 0 ? SLOW_ANSWER_MS : PONG_MS, () => this.#watched.onSilence());
-    } else {
-      const { factor } = this.#patience;
-      this.#silenceTimer.start(SLOW_ANSWER_MS * factor + estimateTransferMs(openBytes), () => {
-        this.#patience.onTimeout(factor);
-        this.#watched.onSilence();
-      });
-    }
+    const limitMs = this.#watched.countOpenBytes() > 0 ? SLOW_ANSWER_MS : PONG_MS;
+    this.#silenceTimer.start(limitMs, () => this.#watched.onSilence());
     if (this.#mayMoveEarly) {
       this.#lateTimer.start(LATE_PONG_MS, () => this.#mayMoveEarly && this.#watched.onLatePong());
     }
@@ -111,7 +97,6 @@ export class Watchdog {
   }
 
   stop(): void {
-    this.hasParts = false;
     this.#isFast = false;
     this.#openPingsCount = 0;
     for (const timer of [this.#pingTimer, this.#probeTimer, this.#silenceTimer, this.#lateTimer]) {

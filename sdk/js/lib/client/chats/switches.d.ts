@@ -6,7 +6,7 @@
  */
 import { type ChatSwitches } from "../answers.js";
 import type { Chat } from "./chat.js";
-/** Returns all switches of a chat. A switch that the server does not know is off. */
+/** Returns all switches of a chat. */
 export declare function getSwitches(chat: Chat): ChatSwitches;
 /** Sets a switch on all devices of the user. It shows at once, and goes back if it fails. */
 export declare function setSwitch(chat: Chat, name: keyof ChatSwitches, isOn: boolean): Promise<void>;

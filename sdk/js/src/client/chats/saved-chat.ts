@@ -25,8 +25,7 @@ export function saveChat(chat: Chat, current: Entry, isOutdated: boolean, limitB
   // A stored chat's mark is at its last message or later, so the id before that would only take room.
   const { previous_id, ...entry } = current;
   const { id, type, store, plan } = chat;
-  // A closed chat finds out about erasures only from its entry's cursor. Without one, stored messages could outlive them.
-  const isCurrent = !isOutdated && Boolean(entry.cursor) && plan.hasReadEdits;
+  const isCurrent = !isOutdated && plan.hasReadEdits;
   // The copy in a reply would keep the text of its original after an erasure.
   const readContent: ReadContent = (message) => {
     const { content, reply } = message;

@@ -20,11 +20,11 @@ export const NO_STAMP: Stamp = { firstSeq: 1 };
 
 /** Returns the stamp of messages that are as current as an entry. */
 export function toStamp(entry: Entry | undefined): Stamp {
-  return entry ? { cursor: entry.cursor, firstSeq: entry.first_seq } : NO_STAMP;
+  return entry ? { cursor: entry.cursor || undefined, firstSeq: entry.first_seq } : NO_STAMP;
 }
 
 /** Whether the chat has had edits or deletions between the stamp and the entry. Either may be the later one. */
 export function differsFromEntry({ cursor, firstSeq }: Stamp, entry: Entry): boolean {
   // A page's cursor adds further parts to that of an entry.
-  return Boolean(cursor && entry.cursor) && (cursor?.split(".")[0] !== entry.cursor || firstSeq !== entry.first_seq);
+  return Boolean(cursor) && (cursor?.split(".")[0] !== entry.cursor || firstSeq !== entry.first_seq);
 }

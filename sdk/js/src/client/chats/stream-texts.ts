@@ -86,8 +86,8 @@ export class StreamTexts {
       stream.shown = payload.text;
       return "shown";
     }
-    if (type === "stream.delta" && typeof payload.delta === "string") {
-      return append(this.#findOrAdd(clientMsgNo), payload.delta, typeof offset === "number" ? offset : undefined);
+    if (type === "stream.delta" && typeof payload.delta === "string" && typeof offset === "number") {
+      return append(this.#findOrAdd(clientMsgNo), payload.delta, offset);
     }
     return "ignored";
   }
@@ -134,15 +134,12 @@ export class StreamTexts {
   }
 }
 
-/** offsetBytes: the size of the text before the delta. Servers before version 0.7 usually omit it. */
-function append(stream: Stream, delta: string, offsetBytes: number | undefined): StreamEffect {
-  if (offsetBytes !== undefined && offsetBytes !== stream.run?.endBytes) {
+/** offsetBytes: the size of the text before the delta. */
+function append(stream: Stream, delta: string, offsetBytes: number): StreamEffect {
+  if (offsetBytes !== stream.run?.endBytes) {
     stream.run = { text: "", startBytes: offsetBytes, endBytes: offsetBytes };
   }
   const { run } = stream;
-  if (!run) {
-    return "gap";
-  }
   run.text += delta;
   run.endBytes += countUtf8Bytes(delta);
   if (run.startBytes > 0) {

@@ -6,7 +6,7 @@
 import { CHAT_SWITCHES, type ChatSwitches } from "../answers.js";
 import type { Chat } from "./chat.js";
 
-/** Returns all switches of a chat. A switch that the server does not know is off. */
+/** Returns all switches of a chat. */
 export function getSwitches(chat: Chat): ChatSwitches {
   const switches = {} as ChatSwitches;
   for (const name of CHAT_SWITCHES) {

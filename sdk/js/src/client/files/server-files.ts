@@ -10,7 +10,7 @@ import { findFileId, toPresentUrl } from "./urls.js";
 
 const NOT_FORWARDED =
   "the server's files are private, but the backend does not forward the call file_urls: " +
-  "upgrade its wukong-im-client to 0.9 or later, or forward file_urls like the history call";
+  "forward file_urls like the history call";
 
 export function isFileAddress(url: unknown): boolean {
   return findFileId(url) !== undefined;
@@ -66,13 +66,13 @@ export class ServerFiles {
   /** Returns an error if the server is known to refuse a file of this size. */
   findRefusal(sizeBytes = 0): Error | undefined {
     const settings = this.#settings;
-    // Programs for earlier versions expect a TypeError if they lack the option.
+    // These are mistakes of the app, and so of the class TypeError.
     if (settings === null) {
       const text = "the server has file storage disabled: set wukong.files.url, or pass the client's upload option";
       return withCode(new TypeError(text), "files_off");
     }
     if (settings && !settings.can_upload) {
-      const text = "sendFile requires the upload grant on a fully upgraded cluster, or the client's upload option";
+      const text = "sendFile requires the upload grant, or the client's upload option";
       return withCode(new TypeError(text), "not_granted");
     }
     if (settings && sizeBytes > settings.max_bytes) {

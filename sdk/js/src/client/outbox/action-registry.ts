@@ -26,7 +26,7 @@ export interface OutboxContext extends Context {
 /** How an action has ended. A change without any of these fields has taken effect. */
 export interface Outcome {
   sent?: Sent | undefined;
-  /** With `sent`: the checksum of the payload as stored. Servers and tabs of version 0.6 give none. */
+  /** With `sent`: the checksum of the payload as stored. Missing if the acknowledgement has none. */
   payloadCrc32?: number | undefined;
   error?: Error | undefined;
   /** The change was not made, because a later one has replaced it or nothing was left to do. */

@@ -1,6 +1,5 @@
 /** The requests that carry out an action, and which of their failures are worth another attempt. */
 import type { HistoryAnswer } from "../answers.js";
-import { PERSON, SYSTEM_UID } from "../channel.js";
 import { type Frame, SUCCESS } from "../connection.js";
 import type { Context } from "../context.js";
 import { errorCode } from "../error-code.js";
@@ -27,9 +26,7 @@ export function transmit(
   onAnswer: (answer: Stored | Refused) => void,
   onStoredAnyway: (stored: Stored) => void,
 ): () => void {
-  const { channelType, clientMsgNo, payload, noPersist = false, syncOnce = false } = action;
-  // Servers up to version 0.13 would store a message to "" in another chat.
-  const channelId = channelType === PERSON ? action.channelId || SYSTEM_UID : action.channelId;
+  const { channelId, channelType, clientMsgNo, payload, noPersist = false, syncOnce = false } = action;
   const header = { redDot: !noPersist && !syncOnce, noPersist, syncOnce };
   return connection.request({
     method: "send",
@@ -53,22 +50,21 @@ function readAcknowledgement({ result, error }: Frame = {}): Stored | Refused {
 
 /** Makes the call of a change. Resolves to false if it has turned out to be needless. */
 export async function callChange(context: Context, item: ChangeItem, isWanted: () => boolean): Promise<boolean> {
-  const { calls, options } = context;
+  const { calls } = context;
   const { action, chat } = item;
   const { name, body } = action;
   if (action.belowSeq !== undefined && !(await findUnseen(context, item))) {
     return false;
   }
-  // These calls cover all messages of the chat. Version 0.4 of the back end ignores the seq of a read mark.
-  const coversAll = body.deleted || (name === "read" && options.backend && !calls.supports("sync"));
-  const unseen = coversAll && item.isLate && (await findUnseen(context, item));
-  if (unseen && body.deleted && (unseen.first_seq ?? 0) > (action.seenSeq || Infinity)) {
+  // A deletion covers all messages of the chat.
+  const unseen = body.deleted && item.isLate && (await findUnseen(context, item));
+  if (unseen && unseen.first_seq > (action.seenSeq || Infinity)) {
     // An earlier attempt has deleted the chat.
     return false;
   }
   if (unseen) {
     throw new BackendError(
-      "the chat was not deleted or marked as read, because new messages arrived in the meantime; retry if you still want to",
+      "the chat was not deleted, because new messages arrived in the meantime; retry if you still want to",
       409,
       "chat_changed",
     );
@@ -105,7 +101,7 @@ async function findUnseen({ calls, connection }: Context, item: ChangeItem): Pro
       hide_deleted: 1,
     } as const;
     const page = await calls.call("history", fields);
-    const isRestored = seen && page.epoch !== undefined && page.epoch !== seen.epoch;
+    const isRestored = seen && page.epoch !== seen.epoch;
     const later = page.messages.filter((row) => {
       if (seenSeq === undefined) {
         return row.timestamp >= createdAt;

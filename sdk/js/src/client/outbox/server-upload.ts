@@ -145,7 +145,7 @@ class FileUpload {
     const size = await findSize(host, upload);
     upload.cancellation.throwIfCancelled();
     const target = await calls.call("upload", { ...this.#chat, name, type, size }).catch((error: Error) => {
-      // The server or the back end is older than the call.
+      // The backend does not forward the call.
       throw hasStatus(error, 404, 501) ? withCode(error, "files_off") : error;
     });
     return { ...target, size };

@@ -11,8 +11,7 @@ export function createWebHost(socketClass?: unknown): Host {
   const findSocketClass = () => {
     if (!socketClass && (typeof WebSocket === "undefined" || !WebSocket)) {
       throw new TypeError(
-        'there is no WebSocket: use Node 22, or pass the option { WebSocket } from the package "ws". ' +
-          'In a mini program, use "wukong-im-client/mini-program"',
+        'there is no WebSocket: pass the option { WebSocket }, or in a mini program use "wukong-im-client/mini-program"',
       );
     }
     socketClass ??= WebSocket;

@@ -20,9 +20,9 @@ export interface Header {
   unreadOutside: number;
   /** With it, a mute ends on time on a device that has a wrong clock and no network. Version 0.6 stored none. */
   clockOffsetMs: number | undefined;
-  /** Missing if the server stores no files, and in the copies of version 0.7. */
+  /** Missing if the server stores no files, and in the copies of version 0.7. Those of 0.8 lack its `access`. */
   files: FilesShape | undefined;
-  /** Missing in the copies up to version 0.13, which may have messages of the stray chat (legacy/stray-chat.ts). */
+  /** Missing in the copies up to version 0.13, which may have messages of the stray chat (see `omitSystemChat`). */
   omitsStrayChat: boolean | undefined;
 }
 
@@ -45,6 +45,10 @@ export interface Page {
 /** A page as any version has written it. Only `upgradePage` makes it one that a chat accepts. */
 export type StoredPage = Omit<Page, "unconfirmedSeqs"> & Partial<Page>;
 
+/** An entry as any version has written it. Only `upgradeEntry` makes it one that a chat accepts. */
+export type StoredEntry = Omit<Entry, "mention_seq" | "marked_unread" | "members" | "disbanded" | "cursor"> &
+  Partial<Entry>;
+
 export interface SavedProfile {
   id: string;
   type: number;
@@ -54,7 +58,7 @@ export interface SavedProfile {
 /** A record has one of these fields. A page follows the entry of its chat, and names it. */
 export interface Saved {
   blocked?: readonly string[];
-  entry?: Entry;
+  entry?: StoredEntry;
   /** Beside an entry that is marked as unread: the chat's `skipped`. */
   skipped?: { firstSeq: number; lastSeq: number } | undefined;
   page?: StoredPage & { id: string; type: number };

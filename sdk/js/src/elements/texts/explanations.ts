@@ -12,8 +12,7 @@ const loggedCodes = new WeakMap<WukongClient, Set<string>>();
 export function logExplanation(client: WukongClient, error: unknown): void {
   const { status, message } = Object(error);
   const code = errorCode(error);
-  // Servers that have no calls at all cause the status 501.
-  const isUnexplained = !(`error.${code}` in ENGLISH) || SETTING_CODES.includes(code) || status === 501;
+  const isUnexplained = !(`error.${code}` in ENGLISH) || SETTING_CODES.includes(code);
   const logged = loggedCodes.get(client) ?? new Set();
   if (status && isUnexplained && !logged.has(code) && logged.size < CODES_LIMIT_COUNT) {
     loggedCodes.set(client, logged.add(code));
