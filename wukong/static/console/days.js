@@ -18,14 +18,14 @@ const LONG = { weekday: "short", day: "numeric", month: "short", year: "numeric"
 /** The number of messages on each of the last days, in the browser's time zone. */
 export const fetchDays = (count) => get("/message/days", { count, utc_offset_minutes: -new Date().getTimezoneOffset() });
 
-/** today: the newest count of the last day; the other days are loaded once a day. isCounted: false in old log formats. */
-export function Days({ today, isCounted }) {
+/** today: the newest count of the last day; the other days are loaded once a day. */
+export function Days({ today }) {
   const [span, setSpan] = useState(SPANS[0]);
   const data = useData(() => fetchDays(span), [span, today?.day]);
   const options = SPANS.map((count) => [count, t("{n} days", { n: count })]);
   return html`<${Card} title=${t("Messages per day")} extra=${html`<${Choice} label=${t("Duration")} options=${options} value=${span} onChoose=${setSpan} />`}>
     <${Loaded} data=${data}>
-      ${(days) => (days.length ? html`<${Bars} days=${days.map((each) => (each.day === today?.day ? today : each))} />` : html`<${Empty}>${isCounted ? t("No messages in this period.") : t("No data yet. Counting starts once the upgrade to this version is complete on all nodes.")}<//>`)}
+      ${(days) => (days.length ? html`<${Bars} days=${days.map((each) => (each.day === today?.day ? today : each))} />` : html`<${Empty}>${t("No messages in this period.")}<//>`)}
     <//>
   <//>`;
 }

@@ -62,7 +62,7 @@ async function openDetails(row, isAdmin) {
       </section>
       <section>
         <h3>${t("Read by")}</h3>
-        ${readers?.length ? html`<${UserNames} uids=${readers} />` : readers ? t("None.") : t("Not recorded until the cluster is upgraded.")}
+        ${readers.length ? html`<${UserNames} uids=${readers} />` : t("None.")}
       </section>`,
     confirm: isAdmin && can_pin && (is_pinned ? t("Unpin") : t("Pin")),
     action: () => change(is_pinned ? "unpin" : "pin"),

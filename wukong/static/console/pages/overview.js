@@ -123,7 +123,7 @@ export function nodeState(node, own) {
   return html`<${Badge} tone="good">${t("serving")}<//>`;
 }
 
-/** CPU usage; nodes of older versions do not report it. */
+/** CPU usage, if the node has reported its usage. */
 const percent = (usage) => (usage?.memory_bytes ? `${brief(usage.cpu_percent)} %` : NOTHING);
 
 function diskFree(usage) {
@@ -150,14 +150,13 @@ function Activity() {
       clearTimeout(timer);
     };
   }, []);
-  const isCounted = activity?.counts_messages !== false;
-  const [today, yesterday] = [-1, -2].map((at) => (days && isCounted ? (days.at(at)?.messages ?? 0) : null));
+  const [today, yesterday] = [-1, -2].map((at) => (days ? (days.at(at)?.messages ?? 0) : null));
   return html`<div class="activity">
     <dl class="headline">
       <${Stat} label=${t("People online")} value=${number(activity?.users_online)} note=${t("now, on any device")} />
       <${Stat} label=${t("Messages today")} value=${number(today)} note=${t("yesterday: {n}", { n: number(yesterday) })} />
     </dl>
-    <${Days} today=${days?.at(-1)} isCounted=${isCounted} />
+    <${Days} today=${days?.at(-1)} />
   </div>`;
 }
 
