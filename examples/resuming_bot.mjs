@@ -5,7 +5,6 @@
  */
 import { existsSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { WebSocket } from "ws";
 import { Refused, WukongClient } from "wukong-im-client";
 import { signToken } from "wukong-im-client/backend";
 
@@ -27,7 +26,6 @@ const bot = new WukongClient({
   token: () => signToken(WUKONG_SECRET, uid),
   start: "unread",
   positions: saved,
-  WebSocket,
 });
 const waiting = [];
 const running = new Set();

@@ -1,10 +1,6 @@
 // Users of the published EasySDK for JavaScript, driven like those of client.mjs.
 import { createInterface } from 'node:readline'
 import { WKIM, WKIMEvent } from 'easyjssdk'
-import { WebSocket } from 'ws'
-
-// Node 20 has no WebSocket, and the SDK's fallback to `ws` needs a global `require`.
-globalThis.WebSocket = WebSocket
 
 /** Returns the commands of a new user. */
 function open(user) {
