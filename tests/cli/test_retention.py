@@ -130,16 +130,16 @@ def test_the_check_before_forgetting_deletes_nothing(
 
 
 FORGOTTEN = (200, {"cursor": "", "kept": [], "pending_nodes": [3]})
-TOO_OLD = (503, {"status": 503, "msg": "run `wukong cluster upgrade`"})
+UNAVAILABLE = (503, {"status": 503, "msg": "no leader"})
+IS_BOT = (400, {"status": 400, "msg": "the user is a bot"})
 
 
 @pytest.mark.parametrize(
     ("answers", "status", "said"),
     [
-        ([(404, "404 page not found")], 1, "nothing was changed"),
-        ([TOO_OLD], 3, "nothing was changed"),
+        ([UNAVAILABLE], 3, "nothing was changed"),
         (
-            [FORGOTTEN, TOO_OLD],
+            [FORGOTTEN, UNAVAILABLE],
             3,
             "2 messages of ann erased in all channels, but some of the user's other data is not deleted",
         ),
@@ -150,21 +150,12 @@ def test_forget_says_how_far_it_got(
     wukong: RunWukong, answers: list[tuple[int, object]], status: int, said: str
 ) -> None:
     remaining = iter(answers)
-    routes = {"/user/forget": lambda request: next(remaining)}
+    routes = {"/user/forget": lambda request: next(remaining), "/user/erase": IS_BOT}
     with in_thread(FakeServer({**routes, "/erase": (200, {"erased": 2, "cursor": ""})})) as api:
         result = wukong("erase", "ann", "--forget", "--yes", "--api", api.url)
     assert (result.exit_code, said in result.output) == (status, True)
-    assert any(request.path == "/erase" for request in api.requests) == (len(answers) > 1)
-
-
-@pytest.mark.parametrize(("is_old", "said"), [(False, "reactions: taken back"), (True, "reactions: kept; upgrade")])
-def test_forget_takes_reactions_back_if_the_server_can(wukong: RunWukong, is_old: bool, said: str) -> None:
-    erased = 200, {"erased": 2, "cursor": ""}
-    answers = iter([(400, {"status": 400, "msg": "unknown field `reactions`"}) if is_old else erased, erased])
-    with in_thread(FakeServer({"/user/forget": FORGOTTEN, "/erase": lambda request: next(answers)})) as api:
-        result = wukong("erase", "ann", "--forget", "--yes", "--api", api.url)
-    assert (result.exit_code, said in result.stdout) == (0, True)
-    assert [request.body for request in api.requests if request.path == "/erase"][1].get("reactions", False) != is_old
+    erasures = [request.body for request in api.requests if request.path == "/erase"]
+    assert [each["reactions"] for each in erasures] == [True] * (len(answers) - 1)
 
 
 def test_refusal_has_the_servers_message(on_node: RunWukong) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from tests.cli.conftest import RunWukong, json_output
 from tests.support.cluster import ClusterProcesses
-from tests.support.released import NEWEST, OLDEST, released_program
+from tests.support.released import NEWEST, released_program
 from tests.support.server import ServerProcess
 from tests.support.wire import Client, Kind, unique
 from wukong.cli.common.output import run
@@ -64,10 +64,9 @@ async def test_revoking_tokens_ends_the_sessions_and_warns_of_what_remains(
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("small_pages")
-@pytest.mark.parametrize("version", [OLDEST, NEWEST])
-async def test_only_that_user_is_affected_on_a_released_server(wukong: RunWukong, tmp_path: Path, version: str) -> None:
+async def test_only_that_user_is_affected_on_a_released_server(wukong: RunWukong, tmp_path: Path) -> None:
     server = ServerProcess(tmp_path)
-    server.program = released_program(version)
+    server.program = released_program(NEWEST)
     server.start()
     try:
         await check_only_ann_is_affected(wukong, [server], 5)

@@ -223,7 +223,7 @@ async def test_forget_user_follows_the_cursor_and_keeps_the_pending_nodes_of_the
     assert bodies == [{"uid": "u"}, {"uid": "u", "cursor": "3"}, {"uid": "u", "cursor": "9"}]
 
 
-@pytest.mark.parametrize("fields", [{}, {"reactions": True}])
+@pytest.mark.parametrize("fields", [{"reactions": False}, {"reactions": True}])
 async def test_erase_user_follows_the_cursor_and_adds_the_counts(fields: dict[str, bool]) -> None:
     pages = iter([{"erased": 2, "cursor": "3"}, {"erased": 1, "cursor": ""}])
     async with FakeServer({"/erase": lambda request: (200, next(pages))}) as api, AdminClient(api.url) as admin:

@@ -36,13 +36,13 @@ async def test_a_reply_moves_the_position_of_its_chat(scene, options, name):
     assert {chat: seq for chat, seq in client.positions.items() if seq} == {(peer, PERSON): 4}
 
 
-async def test_the_replies_of_an_older_sdk_hide_no_notices(scene, options, monkeypatch):
-    running_client, older = await scene.connect(**options), await scene.connect(calls=False)
+async def test_sends_to_the_empty_id_hide_no_notices(scene, options, monkeypatch):
+    running_client, raw_client = await scene.connect(**options), await scene.connect(calls=False)
     await scene.admin.send_message(scene.ben, PERSON, "a")
     with monkeypatch.context() as patch:
         patch.setattr(chat_names, "SYSTEM_UID", "")
         for _ in range(3):
-            await older.send("", PERSON, "stray")
+            await raw_client.send("", PERSON, "stray")
     new_client = await scene.connect(**options)
     await scene.admin.send_message(scene.ben, PERSON, "b")
     assert (await texts(running_client, 2), await texts(new_client, 1)) == (["a", "b"], ["b"])

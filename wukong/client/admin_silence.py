@@ -85,5 +85,5 @@ class SilenceDetector:
                 aiohttp.ClientSession(connector=connector, headers={"User-Agent": WUKONG_USER_AGENT}) as session,
                 session.get(f"{self._url}/healthz", allow_redirects=False),
             ):
-                # Any status counts, because an older server or a proxy may not know this path.
+                # Any status counts, because WuKongIM or a proxy may not know this path.
                 self.reset()

@@ -40,5 +40,5 @@ def position_id(sent_id: str, channel_type: int, uid: str) -> str | None:
 
 
 def is_stray_chat(listed_id: str, channel_type: int) -> bool:
-    """Whether a chat is the one in which servers up to 0.13 store SENDs to "", apart from the system account's chat."""
+    """Whether a chat is the one in which WuKongIM stores SENDs to "", apart from the system account's chat."""
     return not listed_id and channel_type == PERSON

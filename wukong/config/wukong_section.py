@@ -287,7 +287,7 @@ class WukongConfig:
 
     @property
     def worker_count(self) -> int:
-        """The number of workers that run. Earlier releases allow one more in `workers`."""
+        """The number of workers that run. The setting `workers` accepts one more than can run."""
         return min(self.workers, limits.MAX_WORKERS)
 
     @property

@@ -9,7 +9,6 @@ import pytest
 from tests.cli.conftest import RunWukong, json_output
 from tests.cli.files.site import Site, contents_of, id_of, put_file
 from tests.support.files import download, file_settings
-from tests.support.released import released_program
 from tests.support.server import ServerProcess
 from wukong.api.files.inventory import PAGE_COUNT
 from wukong.cli.common import output
@@ -121,16 +120,11 @@ def test_sent_file_is_shown_with_its_name_and_address(site: Site, on_site: RunWu
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("server_kind", "cause"),
-    [("on", ""), ("off", "set wukong.files.url"), ("0.7", "upgrade it to Wukong 0.8 or newer")],
-)
+@pytest.mark.parametrize(("server_kind", "cause"), [("on", ""), ("off", "set wukong.files.url")])
 def test_a_user_sends_a_file_or_learns_why_not(wukong: RunWukong, tmp_path: Path, server_kind: str, cause: str) -> None:
-    own = {"slotCount": 4, "userCalls": ["read"] + ["upload"] * (server_kind != "0.7")}
+    own = {"slotCount": 4, "userCalls": ["read", "upload"]}
     own |= {"files": file_settings()} if server_kind == "on" else {}
     server = ServerProcess(tmp_path, {"tokenAuthOn": True, "wukong": own})
-    if server_kind == "0.7":
-        server.program = released_program("0.7")
     (path := tmp_path / "notes.txt").write_text("noon")
     server.start()
     try:

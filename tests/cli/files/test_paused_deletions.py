@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from tests.cli.conftest import RunWukong
-from tests.cli.test_retention import FORGOTTEN
+from tests.cli.test_retention import FORGOTTEN, IS_BOT
 from tests.support.fake_server import FakeServer, in_thread
 from wukong.api.files.holder import _CONFLICT
 from wukong.cli.files.server import FileStatus
@@ -16,6 +16,7 @@ ROUTES = {
     "/file/delete": (503, {"status": 503, "msg": CONFLICT}),
     "/erase": (200, {"erased": 2, "cursor": ""}),
     "/user/forget": FORGOTTEN,
+    "/user/erase": IS_BOT,
 }
 
 
@@ -26,7 +27,7 @@ def test_erase_warns_that_the_deletion_of_files_is_paused(wukong: RunWukong, opt
     assert (result.exit_code, f"their deletion is paused: {CONFLICT}" in result.stderr) == (0, True)
 
 
-@pytest.mark.parametrize("status", [401, 404, 503])
+@pytest.mark.parametrize("status", [401, 503])
 def test_erase_succeeds_if_it_cannot_read_the_status_of_the_files(wukong: RunWukong, status: int) -> None:
     with in_thread(FakeServer(ROUTES | {"/file/status": (status, {"status": status, "msg": "no"})})) as api:
         result = wukong("erase", "ann", "--yes", "--api", api.url)

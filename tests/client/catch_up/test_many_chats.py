@@ -7,7 +7,7 @@ import pytest
 
 from tests.api.calls import Api, create_group, send
 from tests.client.conftest import texts
-from tests.support.released import NEWEST, OLDEST, released_program
+from tests.support.released import NEWEST, released_program
 from tests.support.server import ServerProcess
 from tests.support.waiting import run_pending, until
 from wukong.client import AdminClient, ClientLimits, ConnectFailed, HttpSyncProvider, State, connect, sync
@@ -123,7 +123,7 @@ async def test_a_new_message_does_not_wait_for_the_missed_messages_of_all_other_
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize(("release", "count"), [("", 10_001), (NEWEST, 510), (OLDEST, 510)])
+@pytest.mark.parametrize(("release", "count"), [("", 10_001), (NEWEST, 510)])
 async def test_all_unread_chats_arrive_despite_a_small_user_max_count(tmp_path, release, count, caplog):
     caplog.set_level(logging.WARNING, "wukong.client")
     node = ServerProcess(tmp_path, {"conversation": {"userMaxCount": 100}})

@@ -52,7 +52,7 @@ class FileRevival:
             await self._find_live(slot_of_file(min(other_ids)), lambda file: file.id in other_ids)
 
     async def include_channel(self, slot: int, channel: ChannelId) -> None:
-        """Also check the files that a channel has got after the backup. Needs log format 12."""
+        """Also check the files that a channel has got after the backup."""
         await self._find_live(slot, lambda file: (file.channel_id, file.channel_type) == (channel.id, channel.type))
 
     async def _find_live(self, slot: int, is_selected: Callable[[SavedFile], bool]) -> None:

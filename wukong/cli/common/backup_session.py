@@ -26,7 +26,7 @@ async def begin_after(admin: FailoverClient, branch: Branch) -> BackupStart | No
     try:
         backup = await admin.ask(BackupStart, "POST", "/backup/begin", body=request_after(branch.newest.manifest))
     except ApiRefused as refusal:
-        # Released servers answer with the same status while another backup runs.
+        # This refusal has no code, and the same status as the one while another backup runs.
         if "another cluster" not in str(refusal):
             raise
         return None

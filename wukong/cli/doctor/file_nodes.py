@@ -1,6 +1,6 @@
 """Checks what the running nodes report about their files, and where the files' public address leads.
 
-Overdue deletions and downloads that await an upgrade are among the problems that the cluster reports by itself.
+Overdue deletions are among the problems that the cluster reports by itself.
 """
 
 import asyncio

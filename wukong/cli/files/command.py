@@ -57,8 +57,8 @@ async def status(admin: FailoverClient) -> Result:
 
     If the cluster owns the file store, the node writes, reads, lists and deletes a small test object, called the probe.
 
-    The exit status is 1 if the probe fails, uploads or downloads fail, a clone of the server uses the same file store,
-    or private files can't be downloaded until an upgrade is finished.
+    The exit status is 1 if the probe fails, uploads or downloads fail, or a clone of the server uses the same file
+    store.
 
     Example: wukong files status
     """
@@ -71,9 +71,7 @@ async def status(admin: FailoverClient) -> Result:
         if (total := found.totals.get(state)) and (total.files or (state == "live" and found.store != "off")):
             amount = f"{format_count(total.files, 'file')}, {format_bytes(total.bytes)}"
             lines.append(f"{state}: {amount} ({note})" if note else f"{state}: {amount}")
-    if found.access_warning:
-        lines.append(f"no downloads: {found.access_warning}")
-    elif found.store != "off":
+    if found.store != "off":
         lines.append(describe_access(found.access))
     if found.overdue_s:
         lines.append(f"overdue: a deletion has been due for {format_duration(found.overdue_s)}")
@@ -85,7 +83,7 @@ async def status(admin: FailoverClient) -> Result:
         lines.append("probe: written, read, listed and deleted" if found.probe else f"not checked: {NOT_PROBED}")
     if found.probe and found.probe.warning:
         lines.append(f"versions: {found.probe.warning}")
-    return Result(found, "\n".join(map(printable, lines)), EXIT_REFUSED if found.problem or found.access_warning else 0)
+    return Result(found, "\n".join(map(printable, lines)), EXIT_REFUSED if found.problem else 0)
 
 
 app.command()(access)

@@ -193,7 +193,6 @@ _ADVICE: Final = (
     ),
     ("no channel can have", "Have your backend create the channel with another id. Its messages stay in the export."),
     ("wait for a third user", "Send these command messages again after the switch, directly to those users."),
-    ("every node", "Upgrade the other nodes, and run the command again."),
     (
         "unread messages differ",
         "Nothing, if users have read or deleted these conversations on the new server. Otherwise stop all changes on "

@@ -23,10 +23,7 @@ REPEATABLE_CALLS: Final = frozenset({
     "file_urls", "edit", "recall",
 })  # fmt: skip
 """Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
-_NO_CALLS: Final = (
-    "this server does not support user calls (calls=True); upgrade it, including any proxy nodes, "
-    "to Wukong 0.5 or newer"
-)
+_NO_CALLS: Final = "this server does not support user calls; connect to a Wukong server, or pass calls=False"
 
 T = TypeVar("T")
 
@@ -145,7 +142,7 @@ def _error_of(name: str, answer: CallAnswer) -> ApiRefused | ApiUnavailable:
         error.retry_after_ms = answer.retry_after_ms
         error.reason = answer.reason
     else:
-        # Older versions answer "unknown method", without a status.
+        # WuKongIM answers "unknown method", without a status.
         error = ApiRefused(name, 404, 404, _NO_CALLS)
     error.code = answer.code if answer.status else "unknown_call"
     error.incomplete = answer.is_incomplete

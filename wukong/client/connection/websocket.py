@@ -77,7 +77,7 @@ class WebSocketTransport:
 
     async def send(self, frames: Sequence[bytes]) -> None:
         for frame in frames:
-            # Servers up to 0.9 treat JSON-RPC in binary messages as the dialect of the iOS EasySDK.
+            # JSON-RPC travels in text messages, as from the EasySDKs.
             is_json = frame.startswith(b"{")
             await self.socket.send_frame(frame, aiohttp.WSMsgType.TEXT if is_json else aiohttp.WSMsgType.BINARY)
 
