@@ -1,4 +1,4 @@
-"""Chats that have several names keep one position, also with a server that stores replies to "" in a stray chat."""
+"""Chats that have several names keep one position."""
 
 import pytest
 
@@ -11,7 +11,7 @@ SYSTEM_CHAT = {"channel_id": "", "channel_type": PERSON}
 
 @pytest.fixture(scope="module")
 def node(starts_server, tmp_path_factory):
-    with running(tmp_path_factory.mktemp("names"), SETTINGS, release="0.12") as process:
+    with running(tmp_path_factory.mktemp("names"), SETTINGS) as process:
         yield process
 
 

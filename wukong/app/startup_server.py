@@ -7,7 +7,6 @@ import asyncio
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
-from typing import TypeVar
 
 import msgspec
 from aiohttp import web
@@ -34,8 +33,6 @@ from wukong.util.tasks import cancel_and_wait
 OPEN_DELAY_S = 0.5
 """A start that is faster than this does without the startup server."""
 
-T = TypeVar("T")
-
 
 class _StatusPageAccess(ManagerAccess):
     def refusal(self, request: web.Request) -> web.Response | None:
@@ -58,7 +55,7 @@ class StartupServer:
         self._operators = OperatorTokens()
         self._open: dict[str, tuple[ApiServer, list[socket.socket]]] = {}
 
-    async def run_while_listening(self, work: Awaitable[T]) -> T:
+    async def run_while_listening[T](self, work: Awaitable[T]) -> T:
         """Await a step of the node's start; if it takes long, open the HTTP ports to report what the node waits for.
 
         Raises the errors of that step, and ListenError."""

@@ -11,7 +11,7 @@ import subprocess
 from collections.abc import AsyncGenerator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -22,8 +22,6 @@ from wukong.store.rocks import REPAIR_ADVICE, RocksStore
 from wukong.util import paths
 from wukong.util.installation import is_package_replaced
 from wukong.util.process import available_memory_bytes, start_module
-
-T = TypeVar("T")
 
 CHILD_FROM_BYTES: Final = 8 * MIB
 """A smaller store is read in less time than a child process needs to start."""
@@ -54,7 +52,7 @@ class Checkpoint:
         """The key with which the child's unread frames begin, if that is the start of a slot."""
         self._is_closed = False
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         """Do blocking work on the folder. Raises OSError if the checkpoint is closed."""
         if self._is_closed:
             raise OSError("the checkpoint was deleted")

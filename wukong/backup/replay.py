@@ -1,6 +1,7 @@
 """Replay of one slot from backup files: loads its rows into a store, and applies log entries one at a time."""
 
 from collections.abc import Callable, Iterator
+from itertools import batched
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -85,8 +86,7 @@ class SlotReplay:
         path, part = source.rows
         prefix = slot_prefix(part.slot, 0)
         for rows in () if has_rows else read_part(path, part):
-            for at in range(0, len(rows), _BATCH_ROWS):
-                batch = rows[at : at + _BATCH_ROWS]
+            for batch in batched(rows, _BATCH_ROWS):
                 overlay.store.write({prefix + key: value for key, value in batch if include_key(key)})
             progress(sum(len(key) + len(value) for key, value in rows))
         self._view = overlay.view(prefix)

@@ -4,7 +4,7 @@ import asyncio
 import uuid
 from abc import ABC
 from base64 import b64encode
-from typing import Final, TypeVar
+from typing import Final
 
 from wukong.client.admin_transport import AdminTransport
 from wukong.client.errors import ApiRefused, ApiUnavailable
@@ -25,8 +25,6 @@ RETRY_DELAYS_S: Final = (0.5, 1.0, 2.0)
 """Pauses before a request of a change is repeated, when its outcome is unknown."""
 CONFLICTS_LIMIT_COUNT: Final = 10
 """An edit without an expected version fails after losing this often against other edits."""
-
-T = TypeVar("T")
 
 
 class EditMethods(AdminTransport, ABC):
@@ -85,7 +83,7 @@ class EditMethods(AdminTransport, ABC):
         body = channel_body(channel_id, channel_type, login_uid=login_uid, update_cursor=cursor, limit=limit)
         return (await self.ask(ChangeRowsPage, "POST", "/channel/messageupdates", body=body)).to_page()
 
-    async def _repeat(self, kind: type[T], path: str, body: Json) -> T:
+    async def _repeat[T](self, kind: type[T], path: str, body: Json) -> T:
         """POST a request, and repeat it up to three times while its outcome is unknown.
 
         The request must be safe to repeat.

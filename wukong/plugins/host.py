@@ -4,7 +4,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from msgspec.structs import replace
 
@@ -17,8 +17,6 @@ from wukong.plugins.schema import PluginInfo
 from wukong.util import protobuf
 from wukong.util.protobuf import ProtobufMessage
 from wukong.util.tasks import TaskSet
-
-T = TypeVar("T", bound=ProtobufMessage)
 
 log = logging.getLogger(__name__)
 
@@ -155,7 +153,7 @@ class PluginHost:
 
     # -- calls to plugins
 
-    async def call(
+    async def call[T: ProtobufMessage](
         self, plugin: str, path: str, request: ProtobufMessage | bytes, answer: type[T], timeout_s: float
     ) -> T:
         """Call a method of a plugin on this node and return its answer. Raises PluginCallFailed."""

@@ -7,7 +7,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 from functools import partial
-from itertools import chain, compress
+from itertools import batched, chain, compress
 from typing import Annotated, Any, NamedTuple, cast
 
 import msgspec
@@ -295,8 +295,8 @@ async def _count_users(uids_by_process: list[list[str]]) -> int:
         return len(uids_by_process[0])
     users, time_slice = set[str](), TimeSlice()
     for uids in uids_by_process:
-        for start in range(0, len(uids), _USERS_STEP_COUNT):
-            users.update(uids[start : start + _USERS_STEP_COUNT])
+        for batch in batched(uids, _USERS_STEP_COUNT):
+            users.update(batch)
             await time_slice.yield_if_expired()
     return len(users)
 

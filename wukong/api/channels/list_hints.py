@@ -4,7 +4,7 @@ A hint never quotes the request, because it is sent in a header and logged.
 """
 
 import re
-from itertools import islice
+from itertools import batched, islice
 from typing import Any, Final
 
 from wukong.api.data.channel_names import is_in_use
@@ -106,8 +106,8 @@ def _describe_ignored_type(body: Any, fields: dict[str, Any]) -> str:
 async def _describe_uids(body: Any, *, is_removal: bool) -> str:
     name, uids = _get_list(body)
     time_slice = TimeSlice()
-    for start in range(0, len(uids), _UIDS_PER_STEP):
-        for uid in uids[start : start + _UIDS_PER_STEP]:
+    for batch in batched(uids, _UIDS_PER_STEP):
+        for uid in batch:
             if not uid.strip():
                 return f"`{name}` contains null or a blank string, which was skipped. Check that every user has a uid."
             # Removing such a uid corrects the mistake.

@@ -1,7 +1,7 @@
 """The switches that a user can turn on for a chat, such as `muted`. preferences.py has their rule."""
 
 from collections.abc import Callable, Mapping
-from typing import Annotated, Any, Final, TypeVar, cast
+from typing import Annotated, Any, Final, cast
 
 import msgspec
 
@@ -17,8 +17,6 @@ CHAT_SWITCHES: Final[Mapping[str, str]] = {
 """Name -> description. Requests and responses follow this list. apply accepts any name, so a further switch needs no
 new format."""
 
-S = TypeVar("S", bound=msgspec.Struct)
-
 
 def build_set_chat(channel: ChannelId, uid: str, switches: Mapping[str, bool], check: int = CHECK_NONE) -> SetChat:
     """Make the command that sets these switches. Only with others than `muted` and `pinned` does it need format 10."""
@@ -27,7 +25,7 @@ def build_set_chat(channel: ChannelId, uid: str, switches: Mapping[str, bool], c
     return SetChat(channel, uid, muted, pinned, check, sorted(others.items()))
 
 
-def with_switches(kind: Any, default: Any, description: str = "{}") -> Callable[[type[S]], type[S]]:
+def with_switches[S: msgspec.Struct](kind: Any, default: Any, description: str = "{}") -> Callable[[type[S]], type[S]]:
     """A decorator that gives a request or a response a field of this type for each switch.
 
     description: of each field, with {} for that of its switch."""

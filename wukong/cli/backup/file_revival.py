@@ -5,7 +5,7 @@ The others are revived.
 """
 
 from collections.abc import Callable, Iterable
-from itertools import islice
+from itertools import batched
 from pathlib import Path
 from typing import Final
 
@@ -40,8 +40,9 @@ class FileRevival:
         """Note those of one slot's files that their messages name, whether or not the cluster still has them.
 
         files: as the rows of a backup have them, so each has its own message and not one that has a mere link."""
-        remaining, other_ids = iter(files), set[str]()
-        while page := {each.id: each for each in islice(remaining, FILES_PER_REQUEST)}:
+        other_ids = set[str]()
+        for batch in batched(files, FILES_PER_REQUEST):
+            page = {each.id: each for each in batch}
             named = [
                 MessageFile(each.id, each.channel_id, each.channel_type, each.message_seq) for each in page.values()
             ]

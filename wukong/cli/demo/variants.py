@@ -18,7 +18,7 @@ import contextlib
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from wukong.cli.common.output import warn
 from wukong.cli.common.raw_connection import RawConnection, shared_login_token
@@ -33,9 +33,6 @@ STREAM_SENDS_PER_S: Final = 200
 STREAM_WINDOW: Final = 50
 STREAM_TAIL_S: Final = 0.5
 QUIET_S: Final = 1.0
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 
 @dataclass
@@ -121,7 +118,7 @@ class Demo:
             await self.run_rounds("commands", rounds_count, SYNC_ONCE | NO_PERSIST),
         ]
 
-    async def _in_turn(self, turn: int, nodes: list[T], work: Callable[[T], Awaitable[R]]) -> R:
+    async def _in_turn[T, R](self, turn: int, nodes: list[T], work: Callable[[T], Awaitable[R]]) -> R:
         """Call `work` with the node whose turn it is. An unreachable node is removed, and the next one is used."""
         while True:
             node = nodes[turn % len(nodes)]

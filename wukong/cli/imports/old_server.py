@@ -8,7 +8,7 @@ import time
 from collections.abc import AsyncIterator, Iterable
 from itertools import pairwise
 from operator import attrgetter
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote
 
 import msgspec
@@ -37,8 +37,6 @@ MAX_CONVERSATIONS: Final = 1_000
 # server can therefore take hours to store a recipient of a log.
 BACKLOG_S: Final = 24 * 3_600
 SETTLING_MESSAGES: Final = 500
-
-T = TypeVar("T")
 
 
 class OldServerError(WukongError):
@@ -458,7 +456,7 @@ class OldServer:
             if not created_at or not has_new_rows:
                 limit *= 2
 
-    async def _request_optional(self, into: type[T], path: str, **query: Any) -> T | None:
+    async def _request_optional[T](self, into: type[T], path: str, **query: Any) -> T | None:
         """GET one of the old server's administrative /cluster routes. Returns None if the server has none of them."""
         if self.has_cluster_routes is False:
             return None

@@ -1,7 +1,7 @@
 """HTTP clients for the old and the new server, which retry requests while a server does not respond."""
 
 import asyncio
-from typing import Any, Final, Literal, TypeVar
+from typing import Any, Final, Literal
 
 from wukong.cli.common.api_clients import LocalAdminClient
 from wukong.client.admin import HttpResponse
@@ -10,8 +10,6 @@ from wukong.client.errors import INVALID_RESPONSE, AnswerTooLarge, ApiRefused, A
 TIMEOUT_S: Final = 30.0
 # Delays between the attempts of one request. The last attempt raises its error.
 PAUSES_S: Final = (0.1, 0.4, 1.0, 2.0, 4.0)
-
-T = TypeVar("T")
 
 
 class RetryingClient(LocalAdminClient):
@@ -35,10 +33,10 @@ class RetryingClient(LocalAdminClient):
             await asyncio.sleep(pause_s)
         return await super().exchange(method, path, body=body, query=query)
 
-    async def post(self, into: type[T], path: str, body: object) -> T:
+    async def post[T](self, into: type[T], path: str, body: object) -> T:
         return await self.ask(into, "POST", path, body=body)
 
-    async def get(self, into: type[T], path: str, **query: Any) -> T:
+    async def get[T](self, into: type[T], path: str, **query: Any) -> T:
         return await self.ask(into, "GET", path, query=query)
 
 

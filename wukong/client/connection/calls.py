@@ -3,7 +3,7 @@
 import asyncio
 import itertools
 from collections.abc import Callable, Mapping
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -24,8 +24,6 @@ REPEATABLE_CALLS: Final = frozenset({
 })  # fmt: skip
 """Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
 _NO_CALLS: Final = "this server does not support user calls; connect to a Wukong server, or pass calls=False"
-
-T = TypeVar("T")
 
 
 class Caller:
@@ -76,7 +74,7 @@ class Caller:
         if future is not None and not future.done():
             future.set_result(answer)
 
-    async def call(self, kind: type[T], name: str, body: Mapping[str, object]) -> T:
+    async def call[T](self, kind: type[T], name: str, body: Mapping[str, object]) -> T:
         """Make a call and decode its result. It has no time limit, because the heartbeat ends a dead connection.
 
         Raises ApiRefused; ApiUnavailable if the outcome is unknown; ValueError for a body that cannot be sent.

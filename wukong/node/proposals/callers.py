@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cached_property
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -23,7 +23,6 @@ _HISTORY_LIMIT_COUNT: Final = 120
 # The event loop needs fewer iterations to accept a connection, read its request or its end, and start the handler.
 _READING_TURNS: Final = 8
 
-T = TypeVar("T")
 Applied = Mapping[int, tuple[int, int]]
 """Slot -> index and term of the last entry that this node has applied."""
 
@@ -178,7 +177,7 @@ class Callers:
         """Whether an observed caller has waited through a freeze. A proxy may keep its connection open all the same."""
         return caller.sent_at + HALF_CLOSED_S < self._thawed_at
 
-    async def watch(self, caller: Caller, work: Awaitable[T]) -> T:
+    async def watch[T](self, caller: Caller, work: Awaitable[T]) -> T:
         """Await something that needs other nodes. A network that cuts the node off meanwhile may hide a close.
 
         A wait that is long only because the cluster is busy does not count."""
