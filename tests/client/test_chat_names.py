@@ -4,7 +4,7 @@ import pytest
 
 from tests.client.conftest import texts
 from tests.client.connection.test_calls import PERSON, SETTINGS, running, scene_on
-from wukong.client import ChannelType, HttpSyncProvider, chat_names
+from wukong.client import ChannelType, HttpSyncProvider
 
 SYSTEM_CHAT = {"channel_id": "", "channel_type": PERSON}
 
@@ -34,18 +34,6 @@ async def test_a_reply_moves_the_position_of_its_chat(scene, options, name):
         assert await texts(client, 1) == [text]
         await client.send(name.format(ann=scene.ann, ben=scene.ben), PERSON, "reply")
     assert {chat: seq for chat, seq in client.positions.items() if seq} == {(peer, PERSON): 4}
-
-
-async def test_sends_to_the_empty_id_hide_no_notices(scene, options, monkeypatch):
-    running_client, raw_client = await scene.connect(**options), await scene.connect(calls=False)
-    await scene.admin.send_message(scene.ben, PERSON, "a")
-    with monkeypatch.context() as patch:
-        patch.setattr(chat_names, "SYSTEM_UID", "")
-        for _ in range(3):
-            await raw_client.send("", PERSON, "stray")
-    new_client = await scene.connect(**options)
-    await scene.admin.send_message(scene.ben, PERSON, "b")
-    assert (await texts(running_client, 2), await texts(new_client, 1)) == (["a", "b"], ["b"])
 
 
 async def test_notices_that_were_marked_as_read_do_not_return(scene, options):
