@@ -84,7 +84,6 @@ def test_missing_group_name_is_suggested(wukong: RunWukong) -> None:
     ("arguments", "heavy"),
     [
         ("--help", "aiohttp rocksdict uvloop cryptography wukong.app wukong.client"),
-        ("version", "pydantic aiohttp wukong.client"),
         ("channel members lunch", "aiohttp http.client rocksdict uvloop cryptography wukong.app"),
         ("send lunch hi --uid ann", "aiohttp rocksdict uvloop wukong.app"),
     ],

@@ -111,8 +111,7 @@ def build_app(*names: str) -> typer.Typer:
     cli = typer.Typer(
         cls=_Commands,
         no_args_is_help=True,
-        # Typer validates the options for completion with pydantic, which takes longer to import than all of Typer.
-        add_completion=len(names) > 1,
+        add_completion=True,
         pretty_exceptions_enable=False,
         context_settings={"help_option_names": ["-h", "--help"]},
         help="Run and manage Wukong, an instant messaging server. For examples, run `wukong COMMAND --help`.",
