@@ -77,6 +77,7 @@ import {
 } from "wukong-im-client/backend";
 import {
   type Action,
+  type AnyAction,
   type ChatChangeEvent,
   type MessageMenuEvent,
   type Texts,
