@@ -3,16 +3,18 @@
 import json
 import logging
 import re
-from typing import Any
+from typing import Annotated, Any
 from urllib.parse import urlencode
 
+import msgspec
 import pytest
 
 from tests.api.calls import Api, all_operations
 from tests.api.fake_cluster import FakeAdmin
 from wukong.api.access.auth import OperatorTokens
 from wukong.api.docs.openapi import build_document
-from wukong.api.http.hints import required_fields
+from wukong.api.http.fields import Required
+from wukong.api.http.hints import missing_fields, required_fields
 from wukong.api.http.route import Operation
 from wukong.api.options import ApiOptions
 from wukong.api.request_handler import LOGGED_HINTS_LIMIT_COUNT
@@ -289,3 +291,16 @@ async def test_a_zero_that_turns_something_off_is_not_reported_as_missing(
     assert (await api.call("POST", "/channel", GROUP)).status == 200
     answer = await api.call("POST", path, body)
     assert (answer.status, answer.headers.get("x-wukong-hint")) == (200, None)
+
+
+def test_fields_with_the_same_description_keep_their_own_alternatives() -> None:
+    class ById(msgspec.Struct):
+        id: Annotated[str, Required("The same text")] = ""
+        seq: int = 0
+
+    class ByIdOrSeq(msgspec.Struct):
+        id: Annotated[str, Required("The same text", alternative="seq")] = ""
+        seq: int = 0
+
+    assert list(missing_fields(ById(seq=1))) == ["id"]
+    assert missing_fields(ByIdOrSeq(seq=1)) == {}
