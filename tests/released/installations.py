@@ -1,12 +1,13 @@
-"""Today's server on a copy of what a released version has written."""
+"""Servers on a copy of what a released version has written, and the commands of any version."""
 
+import asyncio
 import shutil
 from pathlib import Path
 
 from tests.released.write import BACKUPS, DATA, FILES, SETTINGS
 from tests.support.cluster import merged
 from tests.support.files import file_settings
-from tests.support.forkserver import run_wukong
+from tests.support.forkserver import forkserver, run_wukong
 from tests.support.server import ServerProcess
 
 
@@ -34,3 +35,11 @@ def restored_server(directory: Path, version: str, *options: str) -> ServerProce
     code, _, errors = run_wukong("restore", BACKUPS[version], *restore_options(directory, version), *options)
     assert code == 0, errors
     return server_for(directory, version)
+
+
+async def run(program: Path, server: ServerProcess, *arguments: object, status: int = 0) -> str:
+    """Run a command of a version against a server, and return its output."""
+    (log := server.directory / "command.log").unlink(missing_ok=True)
+    command = forkserver(program).start([*map(str, arguments), "--api", server.http_url], log)
+    assert await asyncio.to_thread(command.wait) == status, log.read_text()
+    return log.read_text()

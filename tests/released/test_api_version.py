@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -10,7 +9,8 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from tests.released.write import DATA, SETTINGS
+from tests.released.installations import copied_server
+from tests.scenarios.backups import started
 from tests.support.cluster import ClusterProcesses, merged
 from tests.support.http import ApiError, open_api
 from tests.support.server import ServerProcess
@@ -66,19 +66,10 @@ async def test_a_live_notice_names_the_system_account_but_the_python_client_show
         server.kill()
 
 
-async def test_a_node_with_older_data_refuses_the_setting_until_its_upgrade(tmp_path: Path) -> None:
-    shutil.copytree(DATA["0.4"], tmp_path / "data")
-    server = ServerProcess(tmp_path, merged(SETTINGS, VERSION_3))
-    server.start()
-    try:
-        assert "wukong cluster upgrade" in server.log_path.read_text()
+async def test_the_setting_applies_at_once_to_data_that_is_older_than_it(tmp_path: Path) -> None:
+    server = copied_server(tmp_path, "0.4")
+    server.settings = merged(server.settings, VERSION_3)
+    with started(server):
         async with open_api(server.http_url) as api:
-            with pytest.raises(ApiError, match="503"):
-                await api.history("z", "lunch")
-            with pytest.raises(ApiError, match="409"):
-                await api.post("/cluster/settings/adopt", {})
-            await api.post("/cluster/upgrade", {})
             with pytest.raises(ApiError, match="membership"):
                 await api.history("z", "lunch")
-    finally:
-        server.kill()

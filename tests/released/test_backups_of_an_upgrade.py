@@ -16,13 +16,12 @@ from tests.support.cluster import ClusterProcesses, NodeProcess, merged
 from tests.support.files import file_settings
 from tests.support.forkserver import forkserver
 from tests.support.http import open_api
-from tests.support.released import BEFORE_FORMAT_SWITCH, FORMATS, released_program
+from tests.support.released import FORMATS, NEWEST, released_program
 from tests.support.server import ROOT, ServerProcess
 from tests.support.waiting import until
 from wukong.backup.manifest import read_backup
-from wukong.channel.schema.formats import FINAL_FORMAT, PRIVATE_FILES_FORMAT
 
-SETTINGS = {"wukong": {"slotCount": 2, "upgradeDelay": "1s"}}
+SETTINGS = {"wukong": {"slotCount": 2}}
 # One in each slot.
 GROUPS = ("lunch", "news")
 # Entries have whole milliseconds, so a time to restore keeps some distance from the messages around it.
@@ -106,8 +105,6 @@ async def upgrade_with_backups(cluster: ClusterProcesses, timeline: Timeline, ol
     await timeline.back_up(old, second)
     await timeline.note_time(second)
     await upgrade(third)
-    await until(lambda: all(node.ask("/cluster/status")["format"] == FINAL_FORMAT for node in cluster))
-    # A development version switches to its own format only on request.
     await wukong("cluster", "upgrade", "--yes", "--api", third.http_url)
     await asyncio.to_thread(cluster.wait_format)
     await timeline.files.wait_for_each_node()
@@ -119,24 +116,20 @@ async def upgrade_with_backups(cluster: ClusterProcesses, timeline: Timeline, ol
 
 @pytest.mark.cluster
 @pytest.mark.timeout(420)
-# From 0.8, the format switches by itself, and files with checksums join those without.
-@pytest.mark.parametrize(("version", "workers"), [("0.8", 0), (BEFORE_FORMAT_SWITCH, 1)])
-async def test_an_upgrade_loses_no_file_and_its_backups_and_times_can_be_restored(
-    tmp_path: Path, version: str, workers: int
-) -> None:
-    cluster = ClusterProcesses(tmp_path, settings=merged(SETTINGS, {"wukong": {"workers": workers}}), proxied=False)
+async def test_an_upgrade_loses_no_file_and_its_backups_and_times_can_be_restored(tmp_path: Path) -> None:
+    cluster = ClusterProcesses(tmp_path, settings=merged(SETTINGS, {"wukong": {"workers": 1}}), proxied=False)
     assert {cluster.slot(group) for group in GROUPS} == {0, 1}
-    files = FileTraffic(cluster, is_private=FORMATS[version] >= PRIVATE_FILES_FORMAT)
+    files = FileTraffic(cluster, is_private=True)
     timeline = Timeline(tmp_path / "backups", files)
     for node in cluster:
-        node.program = released_program(version)
+        node.program = released_program(NEWEST)
     try:
         await asyncio.to_thread(cluster.start)
-        await until(lambda: all(node.ask("/cluster/status")["format"] == FORMATS[version] for node in cluster))
+        await until(lambda: all(node.ask("/cluster/status")["format"] == FORMATS[NEWEST] for node in cluster))
         for node in cluster:
             await asyncio.to_thread(node.wait_workers)
         async with timeline.files.flowing():
-            await upgrade_with_backups(cluster, timeline, released_program(version))
+            await upgrade_with_backups(cluster, timeline, released_program(NEWEST))
         assert cluster.complaints() == []
     finally:
         cluster.close()

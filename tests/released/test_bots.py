@@ -1,4 +1,4 @@
-"""The example bot of each release, with that release's SDK, answers through today's server."""
+"""The example bot of the last release, with that release's SDK, answers through today's server."""
 
 import asyncio
 import subprocess
@@ -11,11 +11,10 @@ from aiohttp.test_utils import TestServer
 
 from tests.bots.streams import RECORDED, RECORDINGS
 from tests.support.ports import free_port
-from tests.support.released import COMMITS, released_program, text_of
+from tests.support.released import COMMITS, NEWEST, released_program, text_of
 from tests.support.server import ServerProcess
 from wukong.client import AdminClient, Message, text_payload
 
-VERSIONS = list(COMMITS)[list(COMMITS).index("0.3") :]
 TOKEN = "an-operator-s-token"
 SECRET = "a-secret-that-signs-the-questions"
 STATUSES = {"chat-complete.sse": "closed", "chat-token-limit.sse": "error"}
@@ -41,17 +40,16 @@ async def ask(admin: AdminClient, uid: str, text: str) -> Message:
             await asyncio.sleep(0.05)
 
 
-@pytest.mark.parametrize("version", VERSIONS)
-async def test_a_released_ai_bot_gets_each_question_once(node: ServerProcess, version: str) -> None:
+async def test_a_released_ai_bot_gets_each_question_once(node: ServerProcess) -> None:
     asked: list[str] = []
 
     async def complete(request: web.Request) -> web.Response:
         asked.append((await request.json())["messages"][-1]["content"])
         return web.Response(body=(RECORDINGS / asked[-1]).read_bytes(), content_type="text/event-stream")
 
-    app, port, uid = web.Application(), free_port(), f"bot-{version}"
+    app, port, uid = web.Application(), free_port(), "bot"
     app.router.add_post("/v1/chat/completions", complete)
-    source, folder = text_of(COMMITS[version], "examples/ai_bot.py"), released_program(version)
+    source, folder = text_of(COMMITS[NEWEST], "examples/ai_bot.py"), released_program(NEWEST)
     async with TestServer(app) as model, AdminClient(node.http_url, TOKEN) as admin:
         options = ["--model", "m", "--url", str(model.make_url("/v1")), "--port", str(port), "--api", node.http_url]
         variables = {"WUKONG_TOKEN": TOKEN, "WK_WUKONG_WEBHOOKSECRET": SECRET}

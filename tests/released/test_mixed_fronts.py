@@ -8,22 +8,16 @@ import pytest
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import open_api
 from tests.support.released import NEWEST, released_program
-from tests.support.wire import SUCCESS, CallFailed, Client, Kind, LoginRefused, unique
-
-WITHOUT_CALLS = "0.4"
-HINTS = {WITHOUT_CALLS: [], "0.5": ["chat_changed"], NEWEST: ["blocks_changed", "chat_changed"]}
+from tests.support.wire import SUCCESS, Client, Kind, LoginRefused, unique
 
 
 @pytest.mark.cluster
 @pytest.mark.parametrize("released", ["front", "node"])
-@pytest.mark.parametrize("version", HINTS)
-async def test_a_front_serves_clients_for_a_node_of_another_version(
-    tmp_path: Path, released: str, version: str
-) -> None:
-    settings = {"tokenAuthOn": True, "wukong": {} if version == WITHOUT_CALLS else {"userCalls": ["read"]}}
+async def test_a_front_serves_clients_for_a_node_of_another_version(tmp_path: Path, released: str) -> None:
+    settings = {"tokenAuthOn": True, "wukong": {"userCalls": ["read"]}}
     cluster = ClusterProcesses(tmp_path, 1, settings, secret=unique("a-secret"), fronts=1, proxied=False)
     node, front = cluster.all
-    (front if released == "front" else node).program = released_program(version)
+    (front if released == "front" else node).program = released_program(NEWEST)
     try:
         node.start()
         front.launch()
@@ -42,7 +36,6 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(
 
             assert (await ann.send("lunch", b"noon?")).reason_code == SUCCESS
             await ben.until_received(1)
-            # Nodes tell fronts about a recall only if both have version 0.5 or later, and the link stays up.
             recall = {"channel_id": "lunch", "channel_type": 2, "message_id": str(ben.received[0].message_id)}
             await api.post("/message/revoke", recall | {"login_uid": "ann"})
             event = {"client_msg_no": "n", "event_id": "e", "event_type": "stream.open", "from_uid": "ann"}
@@ -59,18 +52,11 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(
                 "127.0.0.1", front.ws_port
             )
             ready = await page.enable_hints(chats=True, blocks=True)
-            hints = HINTS[version]
-            # An older front or node drops the request for this hint.
-            assert ("blocks" in ready) == ("blocks_changed" in hints)
+            hints = ["blocks_changed", "chat_changed"]
+            assert "blocks" in ready
             await api.change_list("blacklist_add", "ben", ["troll"], kind=1)
-            if version == WITHOUT_CALLS:
-                # Asking for calls harms neither side.
-                assert ready["enabled"] and "calls" not in ready
-                with pytest.raises(CallFailed, match="unknown method: call"):
-                    await page.call("sync")
-            else:
-                assert "sync" in ready["calls"]
-                assert [each["channel_id"] for each in (await page.call("sync"))["chats"]] == ["lunch"]
+            assert "sync" in ready["calls"]
+            assert [each["channel_id"] for each in (await page.call("sync"))["chats"]] == ["lunch"]
             await api.post("/conversations/clearUnread", {"uid": "ben", "channel_id": "lunch", "channel_type": 2})
             assert (await page.send("lunch", b"yes")).reason_code == SUCCESS
             await page.until(lambda: len(page.events) > len(hints))

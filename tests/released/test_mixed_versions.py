@@ -1,4 +1,4 @@
-"""Mixed-version clusters: released and current code must apply every log entry identically."""
+"""Today's code applies a release's log entries as that release does, in old logs, archives and backups too."""
 
 import os
 import subprocess

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.released.installations import copied_server, restored_server
+from tests.released.installations import copied_server, restored_server, run
 from tests.released.write import (
     ANSWERS,
     BACKUPS,
@@ -24,10 +24,10 @@ from tests.released.write import (
     content_of,
 )
 from tests.scenarios.backups import started, wukong
-from tests.support.files import download, send_file, stored_files
+from tests.support.files import download, file_settings, send_file, stored_files
 from tests.support.http import Api, open_api
-from tests.support.released import FORMATS
-from tests.support.server import ServerProcess
+from tests.support.released import FORMATS, released_program
+from tests.support.server import ROOT, ServerProcess
 from wukong.channel.schema.formats import FILE_DIGEST_FORMAT, NEWEST_FORMAT
 
 pytestmark = pytest.mark.slow
@@ -194,7 +194,6 @@ async def test_the_backups_repair_damaged_files(tmp_path: Path, release: str) ->
     with started(server):
         async with open_api(server.http_url) as api:
             await wait_for_store(api)
-            await api.post("/cluster/upgrade", {})
             for album in (albums := [Album(server, api, release, name) for name in NAMES]):
                 album.path_of("sent").write_bytes(content_of(album.name, "sent")[::-1])
             await wukong("files", "check", "--repair", BACKUPS[release], "--api", server.http_url)
@@ -214,7 +213,6 @@ async def test_the_backups_bring_a_purged_file_back_with_its_message(tmp_path: P
     server.before = clock_of(release)
     with started(server):
         async with open_api(server.http_url) as api:
-            await api.post("/cluster/upgrade", {})
             for album in (albums := [Album(server, api, release, name) for name in NAMES]):
                 await api.post("/message/erase", {**album.chat, "message_seq": 1})
             await wukong("purge", "--yes", "--api", server.http_url)
@@ -222,3 +220,51 @@ async def test_the_backups_bring_a_purged_file_back_with_its_message(tmp_path: P
             for album in albums:
                 await wukong("restore", BACKUPS[release], "--channel", album.group, "--api", server.http_url)
                 assert await album.download("sent") == content_of(album.name, "sent")
+
+
+async def test_a_restored_backup_of_0_8_serves_no_private_file_without_a_key(tmp_path: Path) -> None:
+    server = restored_server(tmp_path, "0.8")
+    server.before = clock_of("0.8")
+    server.settings["wukong"]["files"]["access"] = "members"
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await wait_for_store(api)
+            assert await download(Album(server, api, "0.8", STORED).url_of("sent")) == 403
+
+
+async def test_a_file_of_0_8_has_no_checksum_so_it_is_repaired_only_if_it_is_lost(tmp_path: Path) -> None:
+    server = restored_server(tmp_path, "0.8")
+    server.before = clock_of("0.8")
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await wait_for_store(api)
+            assert "files without a checksum" in await run(ROOT, server, "files", "check", "--verify")
+            album, changed = Album(server, api, "0.8", STORED), content_of(STORED, "other")[::-1]
+            album.path_of("sent").unlink()
+            album.path_of("other").write_bytes(changed)
+            report = await run(ROOT, server, "files", "check", "--repair", BACKUPS["0.8"], status=1)
+            assert f"differs  {album.id_of('other')}" in report
+            assert [await album.download(fate) for fate in ("sent", "other")] == [content_of(STORED, "sent"), changed]
+
+
+async def test_a_bucket_that_the_job_of_0_8_left_out_is_copied_only_on_request(seaweed, tmp_path: Path) -> None:
+    files = file_settings(s3=seaweed.s3_settings(tmp_path.name))
+    server = ServerProcess(tmp_path, {"wukong": {"slotCount": 2, "files": files}})
+    server.program, job = released_program("0.8"), ("backup", "job", backups := tmp_path / "backups")
+    backups.mkdir()
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await wait_for_store(api)
+            await api.create("lunch", ["ann"])
+            await send_file(api, "ann", "lunch", b"first")
+        await run(server.program, server, *job)
+    server.program = ROOT
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await wait_for_store(api)
+            assert "BACKUP_FILES=true" in await run(ROOT, server, *job)
+            assert stored_files(backups) == set()
+            await run(ROOT, server, *job, "--files")
+            await send_file(api, "ann", "lunch", b"second")
+            await run(ROOT, server, *job)
+    assert stored_files(backups) == {b"first", b"second"}

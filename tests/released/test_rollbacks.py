@@ -31,6 +31,7 @@ async def back_up(program: Path, directory: Path, *options: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.long
 @pytest.mark.timeout(300)
 async def test_backups_of_released_commands_show_a_rollback(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path, {"wukong": {"slotCount": 1}})
@@ -55,8 +56,10 @@ async def test_backups_of_released_commands_show_a_rollback(tmp_path: Path) -> N
         assert server.stop() == 0
     with started(server):
         await write(server, 20)
-        await back_up(ROOT, of_07, "--api", server.http_url)
         await back_up(server.program, tmp_path / "elsewhere", "--api", server.http_url)
+    server.program = ROOT
+    with started(server):
+        await back_up(ROOT, of_07, "--api", server.http_url)
     assert read_backup(max(of_07.glob("*Z"))).manifest.rollback == 1
     shutil.copytree(tmp_path / "elsewhere", of_08, dirs_exist_ok=True)
     for directory in (of_07, of_08):

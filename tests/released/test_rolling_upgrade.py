@@ -1,10 +1,9 @@
-"""Nodes and fronts of a release are upgraded one by one, while users send, members change and devices call.
-
-Two nodes have workers. Those of version 0.5 are only gateways, and their successors wait for the log format.
-"""
+"""Nodes and fronts of the last release are upgraded and rolled back, while users send, members change and devices
+call. Two of the three nodes have a worker."""
 
 import asyncio
 import contextlib
+import json
 import random
 import time
 from pathlib import Path
@@ -14,19 +13,18 @@ import jwt
 import pytest
 
 from tests.cluster.nemesis import FAULTS, SETTINGS, Nemesis, line
+from tests.scenarios.backups import wukong
 from tests.support.cluster import ClusterProcesses, NodeProcess, merged
-from tests.support.forkserver import run_wukong
-from tests.support.released import NEWEST, released_program
+from tests.support.released import FORMATS, NEWEST, released_program
 from tests.support.server import ROOT
 from tests.support.waiting import until
 from tests.support.wire import GROUP, SUCCESS, CallFailed, Client, Kind, unique
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP
 from wukong.util.tasks import cancel_and_wait
 
 SECRET = "a secret that signs the tokens of this test"
 STEP_TIMEOUT_S = 60
-WITH_GATEWAY_WORKERS = "0.5"
-GATEWAY_WORKER = "wukong.gateway.workers.process"
 FIRST_WORKERS_GATEWAY = 2
 
 
@@ -97,11 +95,16 @@ class Device:
         await client.close()
 
 
+def read_formats(cluster: ClusterProcesses) -> set[int]:
+    """Return the formats of the nodes' logs and data directories. An older program refuses a newer directory."""
+    directories = {json.loads((node.data_dir / "node.json").read_text())["format"] for node in cluster}
+    return directories | {node.ask("/cluster/status")["format"] for node in cluster}
+
+
 @pytest.mark.cluster
-@pytest.mark.timeout(420)
-@pytest.mark.parametrize("version", [WITH_GATEWAY_WORKERS, NEWEST])
-async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_call(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str
+@pytest.mark.timeout(600)
+async def test_a_rolling_upgrade_and_a_rollback_lose_no_message_and_no_call(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = {"tokenSecret": SECRET, "slotCount": 3, "userCalls": ["read", "write"]}
     settings = merged(SETTINGS, {"tokenAuthOn": True, "wukong": own})
@@ -109,8 +112,9 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
     cluster = ClusterProcesses(tmp_path, 3, settings, own_settings=workers, secret=unique("a-secret"), fronts=2)
     cluster.gateways = cluster.all
     with_workers = [cluster[number] for number in workers]
+    released = released_program(NEWEST)
     for process in cluster.all:
-        process.program = released_program(version)
+        process.program = released
     print("seed", seed := random.getrandbits(32))
     nemesis = Nemesis(cluster, random.Random(seed))
     nemesis.load.speed, nemesis.load.token_of = 0.2, sign
@@ -125,32 +129,24 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
                     for task in (await asyncio.wait(tasks, timeout=0.05))[0]:
                         task.result()
 
-    async def replace(process: NodeProcess) -> None:
-        assert await asyncio.to_thread(process.stop) == 0, process.log_tail()
-        process.program = ROOT
-        await asyncio.to_thread(process.start)
-        await asyncio.to_thread(cluster.wait_healthy)
-        await (wait_for_steps() if version == WITH_GATEWAY_WORKERS else use_workers(nemesis))
-
-    async def upgrade(nemesis: Nemesis) -> str:
-        if version == WITH_GATEWAY_WORKERS:
-            await until(lambda: all(node.workers(GATEWAY_WORKER) for node in with_workers))
-        # In this order, a new front meets old nodes, and an old front new ones.
+    async def install(program: Path) -> str:
+        # In this order, each version's fronts meet the other version's nodes.
         for process in (early.gateway, *cluster, late.gateway):
-            await replace(process)
-        if version == WITH_GATEWAY_WORKERS:
-            assert [node.workers() for node in cluster] == [[], [], []], "that version could not read their entries"
-        status, _, errors = await asyncio.to_thread(
-            run_wukong, "cluster", "upgrade", "--yes", "--api", cluster.http_url
-        )
-        assert status == 0, errors
-        await asyncio.to_thread(cluster.wait_format)
-        for node in with_workers:
-            await asyncio.to_thread(node.wait_workers)
-        await wait_for_steps()
+            assert await asyncio.to_thread(process.stop) == 0, process.log_tail()
+            process.program = program
+            await asyncio.to_thread(process.start)
+            await asyncio.to_thread(cluster.wait_healthy)
+            await use_workers()
+        assert await asyncio.to_thread(read_formats, cluster) == {FORMATS[NEWEST]}
         return "nodes and fronts"
 
-    async def use_workers(nemesis: Nemesis) -> str:
+    async def switch_format() -> str:
+        await wukong("cluster", "upgrade", "--yes", "--api", cluster.http_url)
+        await until(lambda: read_formats(cluster) == {NEWEST_FORMAT})
+        await use_workers()
+        return "all slots"
+
+    async def use_workers() -> None:
         """Check that workers take the new clients, of which each cycle has some on every node."""
         for node in with_workers:
             await asyncio.to_thread(node.wait_workers)
@@ -161,25 +157,30 @@ async def test_a_rolling_upgrade_of_nodes_and_fronts_loses_no_message_and_no_cal
             assert (await client.send("a-friend", b"hello", kind=1)).reason_code == SUCCESS
             await client.close()
         await wait_for_steps()
-        return "no fault"
 
-    monkeypatch.setitem(FAULTS, "upgrade", upgrade)
-    monkeypatch.setitem(FAULTS, "use-workers", use_workers)
+    monkeypatch.setitem(FAULTS, "upgrade", lambda _: install(ROOT))
+    monkeypatch.setitem(FAULTS, "rollback", lambda _: install(released))
+    monkeypatch.setitem(FAULTS, "switch", lambda _: switch_format())
     try:
         await nemesis.start()
         async with nemesis.load.connected():
             for device in devices:
                 await nemesis.load.api(cluster[1]).create(device.chat["channel_id"], [device.uid])
             tasks += [asyncio.create_task(device.run()) for device in devices]
-            for name in ("upgrade", "use-workers"):
+            for name in ("upgrade", "rollback", "upgrade", "switch"):
                 print(line(await nemesis.cycle(name)))
                 assert nemesis.faults == [], "\n".join(nemesis.faults[:20])
             await cancel_and_wait(tasks)
             for device in devices:
                 await device.check()
-        assert cluster.complaints() == []
-        assert [node.metrics()["wukong_workers_ended_total"] for node in with_workers] == [0, 0]
+            assert [node.metrics()["wukong_workers_ended_total"] for node in with_workers] == [0, 0]
+            assert await nemesis.finish() == []
+        for node in cluster:
+            node.program = released
+            node.launch()
+            assert node.wait() == 1
+            assert f"has format {NEWEST_FORMAT}; this program knows format" in node.log_tail()
     finally:
         await cancel_and_wait(tasks)
         cluster.close()
-    assert nemesis.totals["acknowledged"] > 20
+    assert nemesis.totals["acknowledged"] > 100

@@ -1,4 +1,4 @@
-"""After an upgrade and after going back, a node keeps the search index of 0.9, and replaces that of older versions."""
+"""After an upgrade, a node keeps the search index of 0.9, and replaces that of older versions."""
 
 import json
 from pathlib import Path
@@ -42,11 +42,6 @@ async def test_the_names_of_earlier_files_are_found_until_their_messages_are_era
             await wukong("purge", "--yes", "--api", server.http_url)
             assert await find(api, "invoice") == [2]
 
-    server.program = released_program("0.8")
-    with started(server):
-        async with open_api(server.http_url) as api:
-            assert (await find(api, "paid"), await find(api, "invoice")) == ([2], [])
-
 
 async def test_the_index_of_0_9_is_kept_and_a_purge_removes_what_that_version_has_missed(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path, {"wukong": {"slotCount": 2}})
@@ -74,9 +69,4 @@ async def test_the_index_of_0_9_is_kept_and_a_purge_removes_what_that_version_ha
             assert find_in_files(index, ["quokka"])
             await wukong("purge", "--yes", "--api", server.http_url)
             assert not find_in_files(index, ["quokka"])
-
-    server.program = released_program("0.9")
-    with started(server):
-        async with open_api(server.http_url) as api:
-            assert (await find(api, "paid"), await find(api, "paid&uid=ann")) == ([2], [2])
     assert marker.exists()

@@ -5,7 +5,7 @@ import re
 import shlex
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from pathlib import Path
 
 import pytest
@@ -14,41 +14,33 @@ from tests.scenarios.backups import started
 from tests.support.forkserver import run_wukong
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
-from tests.support.waiting import TIMEOUT_S
-from wukong.client import AdminClient, text_payload
-from wukong.constants import PERSON, SYSTEM_UID
+from tests.support.wire import SUCCESS, Client, Kind
+from wukong.client import text_payload
+from wukong.constants import PERSON
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.slow, pytest.mark.long, pytest.mark.timeout(300)]
 
 REPLIES = ["reply 0", "reply 1", "reply 2"]
 ERASED = ['{"type":0}'] * len(REPLIES)
-WAYS = {"ann": "calls", "ben": "http"}
 _PROCEDURE = (ROOT / "CHANGELOG.md").read_text().partition("### Repair the system account's chat")[2]
+UIDS = ["ann", "ben", "cy", "dan", "eve"]
 LIST_CHATS, READ_REPLIES, *_ = re.findall("```sh(.*?)```", _PROCEDURE, re.DOTALL)
 
 
-def run_released_sdk(server: ServerProcess, uid: str, last_notice: str) -> list[str]:
-    """Let a user whose position was set to 0 receive notices and reply. Returns the received texts."""
-    arguments = server.http_url, f"127.0.0.1:{server.tcp_port}", uid, WAYS.get(uid, "calls"), last_notice
-    # With -c, Python imports the package in the current directory.
-    command = [sys.executable, "-c", Path(__file__).with_name("replying_user.py").read_text(), *arguments]
-    return subprocess.check_output(command, cwd=released_program("0.13"), text=True, timeout=TIMEOUT_S).splitlines()
-
-
 @pytest.fixture
-def server(tmp_path: Path) -> Iterator[ServerProcess]:
-    """A running server of version 0.13."""
-    settings = {"tokenAuthOn": True, "wukong": {"slotCount": 2, "userCalls": ["read", "write"]}}
-    server = ServerProcess(tmp_path, settings)
+async def server(tmp_path: Path) -> AsyncIterator[ServerProcess]:
+    """Today's server, with the replies that version 0.13 has stored for each of UIDS."""
+    server = ServerProcess(tmp_path, {"wukong": {"slotCount": 2}})
     server.program = released_program("0.13")
     with started(server):
-        yield server
-
-
-def upgrade(server: ServerProcess) -> None:
-    server.stop()
+        for uid in UIDS:
+            client = await Client(uid, Kind.TCP).open("127.0.0.1", server.tcp_port)
+            for text in REPLIES:
+                assert (await client.send("", text_payload(text), kind=PERSON)).reason_code == SUCCESS
+            await client.close()
     server.program = ROOT
-    server.start()
+    with started(server):
+        yield server
 
 
 def run(server: ServerProcess, *arguments: str) -> str:
@@ -62,30 +54,10 @@ def read_replies(server: ServerProcess, uid: str) -> list[str]:
     return [each["text"] for each in reversed(json.loads(output))]
 
 
-async def test_the_released_sdk_gets_all_notices_and_replies_in_their_chat(server: ServerProcess) -> None:
-    async with AdminClient(server.http_url) as admin:
-        for uid in WAYS:
-            assert run_released_sdk(server, uid, "first") == ["first"]
-            await admin.send_message(uid, PERSON, text_payload("missed"))
-    upgrade(server)
-    notices = ["first", "missed", "new"]
-    async with AdminClient(server.http_url) as admin:
-        for uid in WAYS:
-            assert run_released_sdk(server, uid, "new") == notices
-            page = await admin.sync_messages(uid, SYSTEM_UID, PERSON)
-            assert [each.text for each in page.messages] == notices + REPLIES
-            assert read_replies(server, uid) == REPLIES
-
-
 def test_operators_find_read_erase_and_expire_the_replies(server: ServerProcess) -> None:
-    uids = ["ann", "ben", "cy", "dan", "eve"]
-    for uid in uids:
-        run_released_sdk(server, uid, "first")
-    upgrade(server)
-
     script = f'wukong() {{ "{sys.executable}" -m wukong "$@" --api {server.http_url}; }}' + LIST_CHATS
     listed = subprocess.check_output(["sh", "-c", script.replace("--limit 100", "--limit 6")], text=True)
-    assert sorted(listed.splitlines()) == [f"person {uid}@: 2 members, 3 messages" for uid in uids]
+    assert sorted(listed.splitlines()) == [f"person {uid}@: 2 members, 3 messages" for uid in UIDS]
 
     for uid, command, kept in (
         ("ann", "erase ann", ERASED),

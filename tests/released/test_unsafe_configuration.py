@@ -1,4 +1,4 @@
-"""A site with an unsafe configuration is upgraded, corrected as the upgrade notes say, and rolled back."""
+"""A site with an unsafe configuration of an old release is upgraded, and then corrected."""
 
 import json
 import signal
@@ -31,19 +31,12 @@ async def reload(node, expected="configuration reloaded", **cluster_settings):
 
 
 @pytest.mark.cluster
+@pytest.mark.long
 @pytest.mark.timeout(400)
 async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_node_refuses_them(tmp_path):
-    released = released_program("0.12")
     with closing(ClusterProcesses(tmp_path, settings={"tokenAuthOn": "yes"}, proxied=False)) as cluster:
-
-        def restart_with(program, **settings):
-            for node in cluster:
-                node.program = program
-                node.settings |= settings
-            cluster.restart_one_after_the_other()
-
         for node in cluster:
-            node.program = released
+            node.program = released_program("0.12")
             node.settings["cluster"]["secret"] = PLACEHOLDER
         cluster.start()
         first = cluster[1]
@@ -51,7 +44,11 @@ async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_nod
             await api.create("team", ["ann"])
             await api.send("ann", "team", b"hello")
 
-        restart_with(ROOT)
+        assert cluster.stop() == [0] * 3
+        for node in cluster:
+            node.program = ROOT
+            node.launch()
+        cluster.wait_healthy()
         await until(lambda: count_warnings(first) == 3)
         assert first.log_path.read_text().count("unsafe configuration") == 2
         await until(lambda: run_wukong("cluster", "status", "--check", "--api", first.http_url)[0] == 0)
@@ -59,7 +56,9 @@ async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_nod
         for old_secret in (PLACEHOLDER, ""):
             for node in cluster:
                 await reload(node, secret=SECRET, oldSecret=old_secret)
-        restart_with(ROOT, tokenAuthOn=True)
+        for node in cluster:
+            node.settings["tokenAuthOn"] = True
+        cluster.restart_one_after_the_other()
         await until(lambda: count_warnings(first) == 0)
         await until(lambda: run_wukong("cluster", "settings", "adopt", "--yes", "--api", first.http_url)[0] == 0)
 
@@ -71,7 +70,6 @@ async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_nod
         first.start()
         cluster.wait_healthy()
 
-        restart_with(released)
         async with open_api(first.http_url) as api:
             assert len(await api.history("ann", "team")) == 1
         with pytest.raises(LoginRefused):
@@ -114,12 +112,10 @@ async def test_a_site_keeps_starting_with_a_slip_that_its_release_did_not_know(t
         return node.log_path.read_text().splitlines()[-1]
 
     assert error in explain_refusal(slip)
-    # The second round is a rollback, followed by another upgrade.
+    await run(released_program("0.14"), slip, warnings_count=0)
+    assert "tokenAuthOn" in explain_refusal(slip | {"tokenAuthOn": "yes"})
     for _ in range(2):
-        await run(released_program("0.14"), slip, warnings_count=0)
-        assert "tokenAuthOn" in explain_refusal(slip | {"tokenAuthOn": "yes"})
-        for _ in range(2):
-            await run(ROOT, slip, warnings_count=1)
-        assert "tokenAuthOn" in explain_refusal(slip | {"tokenAuthOn": "yes"})
-        await run(ROOT, {}, warnings_count=0)
-        assert error in explain_refusal(slip)
+        await run(ROOT, slip, warnings_count=1)
+    assert "tokenAuthOn" in explain_refusal(slip | {"tokenAuthOn": "yes"})
+    await run(ROOT, {}, warnings_count=0)
+    assert error in explain_refusal(slip)

@@ -7,10 +7,10 @@ cluster     starts the processes of a cluster. It is slow too, and CI runs it wi
 smoke       is slow, but `scripts/test` runs it, because it shows the main job or a safety rule from end to end
 long        is slow, and `.ci/run --short` omits it. groups.py already omits the tests that have a browser or an S3
             store among their fixtures, but a test that gets one in another way needs this marker
-exhaustive  is slow, and `.ci/run` omits it, because it checks the tests or benchmarks themselves, or repeats a test
-            for many releases. `scripts/test all` runs it
+exhaustive  is slow, and `.ci/run` omits it, because it checks the tests or benchmarks themselves.
+            `scripts/test all` runs it
 
-tests/released/conftest.py adds the last two markers to the tests of releases other than 0.1, 0.9 and the newest.
+tests/released/conftest.py adds `long` to the cases for releases other than 0.1, 0.9 and the newest.
 A fixture passes a marker on to its tests by requesting `starts_server` or `starts_cluster`.
 In the folders that quick.py lists, `scripts/test` loads only the files that have a smoke test.
 """

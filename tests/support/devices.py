@@ -122,7 +122,7 @@ class Device:
     """A user's list of chats and open chats. For every listed chat, it also listens for messages and edits."""
 
     def __init__(self, call: CallFunction, *, has_rest: bool = False) -> None:
-        """has_rest: it reads the later pages by name, instead of repeating the call as version 0.5 does."""
+        """has_rest: it reads the later pages by name, instead of repeating the call."""
         self._call, self.has_rest = call, has_rest
         self.entries: dict[Chat, Json] = {}
         self.open_chats: dict[Chat, OpenChat] = {}

@@ -79,7 +79,7 @@ class User:
 
 
 async def log_in(server: ServerProcess, uid: str) -> Client:
-    """Connect a client that passes all ids on as they are, like the SDKs of WuKongIM and of our earlier releases."""
+    """Connect a client that passes all ids on as they are, like the SDKs of WuKongIM."""
     client = Client(uid, Kind.TCP, token=sign_token(SECRET, uid))
     await client.open("127.0.0.1", server.tcp_port)
     return client

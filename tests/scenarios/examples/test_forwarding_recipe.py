@@ -14,7 +14,7 @@ from tests.cli.cluster.dev_process import free_base_port
 from tests.support.browser import visiting
 from tests.support.files import download
 from tests.support.pages import DOCS, ROOT, blocks_of, ports_of, sandbox
-from tests.support.released import text_of
+from tests.support.released import COMMITS, NEWEST, text_of
 from wukong.api.user_calls.table import CALLS
 from wukong.constants import ALL_GRANTS
 from wukong.limits import GIB
@@ -63,7 +63,7 @@ def url(starts_server: None, tmp_path: Path) -> Iterator[str]:
         yield place.moved("http://127.0.0.1:5481/")
 
 
-@pytest.mark.parametrize("release", ["", "4b38d538"], ids=["current", "released"])
+@pytest.mark.parametrize("release", ["", COMMITS[NEWEST]], ids=["current", "released"])
 async def test_a_client_sends_and_edits_through_this_back_end(url: str, browser: Browser, release: str) -> None:
     path = "sdk/js/wukong-client.js"
     source = text_of(release, path) if release else (ROOT / path).read_text()

@@ -14,7 +14,7 @@ from tests.scenarios.backups import started, wukong
 from tests.support.file_search import find_in_files
 from tests.support.forkserver import forkserver
 from tests.support.http import open_api
-from tests.support.released import released_program
+from tests.support.released import NEWEST, released_program
 from tests.support.server import ServerProcess, changed
 from tests.support.waiting import until
 from wukong.limits import KIB
@@ -73,7 +73,11 @@ async def slow_backup(server: ServerProcess, backups: Path) -> AsyncIterator[psu
 
 
 async def test_only_full_backups_get_a_checkpoint_and_the_last_release_restores_them(tmp_path: Path) -> None:
-    server, backups = make_server(tmp_path), tmp_path / "backups"
+    # The release creates the data directory, because it knows no later log format.
+    released, server, backups = make_server(tmp_path), make_server(tmp_path), tmp_path / "backups"
+    released.program = released_program(NEWEST)
+    with started(released):
+        pass
 
     async def back_up(*options: str) -> int:
         before = server.log_path.read_text().count("checkpoint created")
@@ -89,7 +93,7 @@ async def test_only_full_backups_get_a_checkpoint_and_the_last_release_restores_
         assert await back_up("--incremental") == 1, "without the log, it is a full backup"
     restore = ["restore", str(backups), "--cluster-id", "5eed", "--data-dir"]
     await wukong(*restore, tmp_path / "new")
-    old = forkserver(released_program("0.15")).start([*restore, str(tmp_path / "old")], tmp_path / "old.log")
+    old = forkserver(released.program).start([*restore, str(tmp_path / "old")], tmp_path / "old.log")
     assert await asyncio.to_thread(old.wait, 90) == 0, (tmp_path / "old.log").read_text()
     assert rows_of(tmp_path / "new") == rows_of(tmp_path / "old")
 

@@ -9,14 +9,13 @@ import pytest
 from tests.scenarios.recovery.accidents import steps
 from tests.scenarios.recovery.accidents.commands import Done
 from tests.scenarios.recovery.accidents.site import Site
-from tests.support.released import released_program
 from tests.support.server import ROOT
 
 pytestmark = [pytest.mark.timeout(400), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 
 
-def run_job(site: Site, directory: Path | None = None, version: Path = ROOT) -> Done:
-    return site.shell.wukong(version, "backup", "job", directory or site.backups, *site.cluster.api)
+def run_job(site: Site, directory: Path | None = None) -> Done:
+    return site.wukong("backup", "job", directory or site.backups, *site.cluster.api)
 
 
 def succeed(done: Done) -> None:
@@ -51,7 +50,7 @@ def test_a_clone_that_copies_at_the_same_moment_is_noticed_in_that_run(backed_up
     site = backed_up_site
     snapshot = steps.take_snapshot(site)
     site.chat()
-    site.back_up_by_hand(ROOT, "--incremental")
+    site.back_up_by_hand("--incremental")
     other = shutil.copytree(site.backups, site.shell.new_path("other"))
     steps.boot_with_backups(site, snapshot)
     tags = ",".join(site.list_snapshots()[-1]["tags"])
@@ -64,10 +63,10 @@ def test_a_clone_that_copies_at_the_same_moment_is_noticed_in_that_run(backed_up
 def test_deleted_backups_and_foreign_snapshots_raise_no_alarm(backed_up_site: Site) -> None:
     site = backed_up_site
     site.chat()
-    succeed(run_job(site, version=released_program("0.9")))
+    succeed(run_job(site))
     shutil.rmtree(max(site.backups.glob("*Z")))
     succeed(run_job(site))
-    site.back_up_by_hand(ROOT)
+    site.back_up_by_hand()
     site.must("backup", "prune", site.backups, "--keep=1")
     site.shell.paste(f"NOW='2021-01-01 00:00:00' restic backup {site.cluster.store.path}")
     before_next_copy(site, "kill -9 $PPID")
@@ -120,7 +119,7 @@ def test_after_a_restore_to_an_earlier_time_the_job_succeeds_once_the_operator_h
     site.cluster.kill()
     site.start_restored(earlier)
     if keeps_directory:
-        site.back_up_by_hand(ROOT)
+        site.back_up_by_hand()
     else:
         shutil.rmtree(site.backups)
         site.backups.mkdir()
@@ -151,7 +150,7 @@ def test_a_restore_from_outdated_backups_is_reported_even_if_the_first_compariso
 
 def test_the_job_of_a_stopped_server_copies_its_last_backup_once_and_raises_no_alarm(backed_up_site: Site) -> None:
     site = backed_up_site
-    site.back_up_by_hand(ROOT, "--incremental")
+    site.back_up_by_hand("--incremental")
     old_job = "backup", "job", shutil.copytree(site.backups, site.shell.new_path("old")), *site.cluster.api
     site.recover(site.record.present()[-1])
     # The new machine makes its first copy at the same moment.

@@ -1,7 +1,7 @@
 """Random accidents around backups. A restore has all that was saved, or refuses if there are two histories.
 
 A seed draws the site and the steps, but not their timing. SEEDS=1-20 or SEEDS=3,8 runs other seeds, and -s shows their
-steps. RELEASE=0.8 runs them against that release, whose faults they should find. WITHOUT=purge,power_cut skips events.
+steps. WITHOUT=purge,power_cut skips events.
 """
 
 import os
@@ -23,12 +23,11 @@ from tests.support.server import ROOT
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.skipif(sys.platform != "linux", reason="the job is for Linux")]
 # Seed 7 has three nodes and a bucket, and begins with 0.8.
 SEEDS = seeds([7])
-RELEASE = os.environ.get("RELEASE", "")
 WITHOUT = os.environ.get("WITHOUT", "").split(",")
 
 
 class Plan(NamedTuple):
-    """first_version: the release with which the site begins; empty for the version under test."""
+    """first_version: the release with which the site begins; empty for today's version."""
 
     seed: int
     node_count: int
@@ -49,11 +48,10 @@ def draw_plan(seed: int) -> object:
 def test_a_restore_has_all_that_was_saved_and_the_job_deletes_only_what_is_replaced(
     tmp_path: Path, plan: Plan, request: pytest.FixtureRequest
 ) -> None:
-    program = released_program(RELEASE) if RELEASE else ROOT
     seaweed = request.getfixturevalue("seaweed") if plan.has_bucket else None
     print(f"\nseed {plan.seed}: nodes {plan.node_count}, bucket {plan.has_bucket}, first version {plan.first_version}")
-    with public_folder(tmp_path) as folder, closing(Site(folder, plan.seed, program, plan.node_count, seaweed)) as site:
-        begin(site, released_program(plan.first_version) if plan.first_version else program)
+    with public_folder(tmp_path) as folder, closing(Site(folder, plan.seed, plan.node_count, seaweed)) as site:
+        begin(site, released_program(plan.first_version) if plan.first_version else ROOT)
         for event in plan.events:
             print(f"seed {plan.seed}: {event.__name__}")
             play_round(site, event)

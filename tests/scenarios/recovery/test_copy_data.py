@@ -29,7 +29,7 @@ from tests.support import second_user
 from tests.support.cluster import NodeProcess
 from tests.support.file_search import find_in_files
 from tests.support.http import open_api
-from tests.support.released import released_program
+from tests.support.released import NEWEST, released_program
 from tests.support.server import changed
 from tests.support.waiting import TIMEOUT_S
 from wukong.backup.data_copy import CopyStart
@@ -252,7 +252,7 @@ async def test_each_refusal_says_what_to_do_and_changes_nothing(nodes: Nodes, tm
 
 async def test_a_peer_with_the_previous_release_is_refused(nodes: Nodes) -> None:
     peer = nodes.make(1)
-    peer.program = released_program("0.15")
+    peer.program = released_program(NEWEST)
     await asyncio.to_thread(peer.start)
     assert "install the same version" in await run_command(copy_arguments(nodes.make(2), peer), fails=True)
 

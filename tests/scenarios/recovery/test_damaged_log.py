@@ -15,7 +15,7 @@ from tests.backup.backup_files import everything_of
 from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
 from tests.support.forkserver import run_wukong
 from tests.support.http import open_api, payload_of
-from tests.support.released import RELEASES, released_program
+from tests.support.released import FORMATS, NEWEST, released_program
 from tests.support.waiting import until
 from wukong.backup.offline import back_up_directories
 from wukong.errors import DataError
@@ -72,14 +72,14 @@ async def test_the_error_at_the_start_leads_to_a_backup_of_all_rows(
     assert await restored_messages(node, tmp_path / "backups") == [b"first", b"second"]
 
 
-async def test_an_earlier_release_restores_the_database_without_other_backups(tmp_path: Path) -> None:
+async def test_the_last_release_restores_the_database_without_other_backups(tmp_path: Path) -> None:
     cluster = ClusterProcesses(tmp_path, 1, SETTINGS, proxied=False)
-    node, released = cluster[1], released_program("0.11")
+    node, released = cluster[1], released_program(NEWEST)
     # The release creates the cluster, because it knows no later log format.
     today, node.program = node.program, released
     try:
         cluster.start()
-        await until(lambda: node.ask("/cluster/status")["format"] == RELEASES["0.11"].log_format)
+        await until(lambda: node.ask("/cluster/status")["format"] == FORMATS[NEWEST])
         assert node.stop() == 0
         node.program = today
         node.start()

@@ -9,7 +9,6 @@ import pytest
 
 from tests.scenarios.backups import started, wukong
 from tests.support.cluster import SLOT_COUNT, ClusterProcesses, NodeProcess
-from tests.support.http import open_api
 from tests.support.released import released_program
 from tests.support.server import ServerProcess
 from tests.support.wire import read_installation_id
@@ -60,7 +59,7 @@ async def test_restarts_and_restores_keep_the_id_and_a_new_server_has_another(tm
 
 
 @pytest.mark.cluster
-async def test_an_upgraded_server_and_its_workers_get_an_id_with_the_new_format(tmp_path: Path) -> None:
+async def test_a_server_with_older_data_and_its_workers_get_an_id_at_the_start(tmp_path: Path) -> None:
     with contextlib.closing(ClusterProcesses(tmp_path, 1, proxied=False)) as cluster:
         node = cluster[1]
         today, node.program = node.program, released_program("0.6")
@@ -70,9 +69,5 @@ async def test_an_upgraded_server_and_its_workers_get_an_id_with_the_new_format(
         node.settings["wukong"] |= {"workers": 2}
         with started(node):
             await asyncio.to_thread(node.wait_workers)
-            assert await read_installation_id(node.ws_port) == ""
-            async with open_api(node.http_url) as api:
-                await api.post("/cluster/upgrade", {})
-            while not (first := await read_installation_id(node.ws_port)):
-                await asyncio.sleep(0.01)
-            assert {await read_installation_id(node.ws_port) for _ in range(8)} == {first}
+            (only,) = {await read_installation_id(node.ws_port) for _ in range(8)}
+            assert only

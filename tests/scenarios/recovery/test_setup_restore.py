@@ -15,7 +15,7 @@ from tests.scenarios.recovery.accidents.cluster import wait_until
 from tests.scenarios.recovery.accidents.commands import Done
 from tests.scenarios.recovery.accidents.site import Site
 from tests.support import second_user
-from tests.support.released import released_program
+from tests.support.released import NEWEST, released_program
 from tests.support.server import ROOT
 from wukong.cli.backup.restic import Repository
 from wukong.cli.backup.saved_settings import save_settings
@@ -148,7 +148,7 @@ def test_the_job_of_the_previous_release_expires_the_saved_settings(recovery: Re
     recovery.save_settings({})
     site.shell.day += 1
     (site.backups / ".last-full-day").unlink()
-    succeed(recovery.run_job(released_program("0.15")))
+    succeed(recovery.run_job(released_program(NEWEST)))
     assert ["wukong" in each["tags"] for each in site.list_snapshots()] == [True]
 
 
@@ -246,7 +246,7 @@ def test_the_backups_of_a_cluster_are_refused_even_if_the_configuration_lists_no
     starts_server: None, tmp_path: Path
 ) -> None:
     """The first node has such a configuration if the others have joined through cluster.seed."""
-    with closing(Site(tmp_path, 1, ROOT, 3, None)) as site:
+    with closing(Site(tmp_path, 1, 3, None)) as site:
         site.cluster.start()
         recovery = Recovery(site)
         succeed(recovery.run_job())

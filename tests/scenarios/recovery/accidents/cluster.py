@@ -30,7 +30,7 @@ from tests.scenarios.recovery.accidents.stores import Store
 from tests.support.cluster import ClusterProcesses, NodeProcess
 from tests.support.files import file_settings
 from tests.support.released import FORMATS, released_program
-from tests.support.server import changed
+from tests.support.server import ROOT, changed
 from wukong.channel.messages.files.ids import named_files
 
 USERS = ("ann", "bob", "cat")
@@ -66,8 +66,8 @@ def _request(url: str, data: bytes | None = None, method: str | None = None) -> 
 class Cluster:
     """Created stopped. Its requests come one at a time, so it has stored exactly what it has confirmed."""
 
-    def __init__(self, folder: Path, node_count: int, program: Path, store: Store) -> None:
-        self.program, self.store = program, store
+    def __init__(self, folder: Path, node_count: int, store: Store) -> None:
+        self.program, self.store = ROOT, store
         self.history: History = (Mark(),)
         self.log_format = 0
         self.owns_store = True

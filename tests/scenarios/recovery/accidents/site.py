@@ -50,10 +50,10 @@ class Copy(NamedTuple):
 
 
 class Site:
-    """program: the version under test. seaweed: has the files, or None for a directory."""
+    """seaweed: has the files, or None for a directory."""
 
-    def __init__(self, folder: Path, seed: int, program: Path, node_count: int, seaweed: Seaweed | None) -> None:
-        self.rng, self.program, self.shell = random.Random(seed), program, Shell(folder)
+    def __init__(self, folder: Path, seed: int, node_count: int, seaweed: Seaweed | None) -> None:
+        self.rng, self.shell = random.Random(seed), Shell(folder)
         self._node_count, self._seaweed = node_count, seaweed
         self.backups = folder / "backups"
         self.backups.mkdir()
@@ -75,7 +75,7 @@ class Site:
         return Bucket(self._seaweed, f"{path.parent.name}/{path.name}") if self._seaweed else Directory(path)
 
     def new_cluster(self) -> Cluster:
-        self._clusters.append(Cluster(self.shell.new_path("cluster"), self._node_count, self.program, self.new_store()))
+        self._clusters.append(Cluster(self.shell.new_path("cluster"), self._node_count, self.new_store()))
         return self._clusters[-1]
 
     def close(self) -> None:
@@ -83,7 +83,7 @@ class Site:
             cluster.kill()
 
     def wukong(self, *arguments: object) -> Done:
-        return self.shell.wukong(self.program, *arguments)
+        return self.shell.wukong(ROOT, *arguments)
 
     def must(self, *arguments: object) -> None:
         done = self.wukong(*arguments)
@@ -118,7 +118,7 @@ class Site:
             stamp.unlink(missing_ok=True)
         is_daily, full_count = not stamp.exists(), sum(each.is_full for each in record.present())
         holdings, is_damaged = oracle.Holdings(record), any(each.is_damaged for each in record.present())
-        done = self._back_up(self.program, "job", self.backups, limit_bytes=limit_bytes)
+        done = self._back_up(ROOT, "job", self.backups, limit_bytes=limit_bytes)
         holdings.check_kept(done)
         assert self.may_have_diverged or not done.reports_divergence, f"a false alarm:\n{done.output}"
         if self.has_obstacles or done.reports_divergence:
@@ -193,13 +193,15 @@ class Site:
         self.shell.is_nobody = False
         second_user.give_to(0, *paths)
 
-    def back_up_as_root(self, version: Path, *options: str) -> None:
+    def back_up_as_root(self, *options: str) -> None:
         self.shell.is_nobody = False
-        self.back_up_by_hand(version, *options)
+        self.back_up_by_hand(*options)
         self.shell.is_nobody = True
 
-    def back_up_by_hand(self, version: Path, *options: str) -> None:
-        if version != self.program:
+    def back_up_by_hand(self, *options: str) -> None:
+        """Take a backup with the cluster's own version."""
+        version = self.cluster.program
+        if version != ROOT:
             # After a backup of 0.8 that has left a bucket out, the job needs this to go on copying it.
             self.shell.variables["BACKUP_FILES"] = "true"
         done = self._back_up(version, self.backups, *options)
@@ -213,21 +215,20 @@ class Site:
         if any(0 <= limit_bytes < len(each.data) for each in fetchable):
             fetchable = []
         done = self.shell.wukong(version, "backup", *arguments, *self.cluster.api, limit_bytes=limit_bytes)
-        self._check_backup(self.cluster.mark(), fetchable if self._copies_files(version) else None, version, done)
+        self._check_backup(self.cluster.mark(), fetchable if self._copies_files(version) else None, done)
         return done
 
     def back_up_disks(self, disks: list[Path], history: History, store: Store) -> None:
         options = [part for disk in disks for part in ("--data", disk)]
         done = self.wukong("backup", self.backups, *options, *store.backup_options)
         fetchable = [each for each in live_files(history) if store.has(each)]
-        self._check_backup(history, fetchable if isinstance(store, Directory) else None, self.program, done)
+        self._check_backup(history, fetchable if isinstance(store, Directory) else None, done)
 
-    def _check_backup(self, history: History, fetchable: list[File] | None, version: Path, done: Done) -> None:
+    def _check_backup(self, history: History, fetchable: list[File] | None, done: Done) -> None:
         """Record a command's backup. fetchable: the files that it must have, or None if it copies no files."""
         added = self.record.add_new(history)
         assert added, f"the messages were not saved:\n{done.output}"
-        # Released versions compare no checksums, so they copy a damaged file without noticing.
-        if fetchable is not None and (version == ROOT or not any(each.has_checksum for each in live_files(history))):
+        if fetchable is not None:
             oracle.check_saved_files(self.record, added[-1], fetchable, done)
 
     def replace_damaged_backup(self) -> bool:
@@ -292,12 +293,12 @@ class Site:
         """Replace the cluster with a restored one, and take a full backup."""
         self.cluster.kill()
         self.start_restored(backup, self.rng.choice((self.cluster.store, None)))
-        self.back_up_by_hand(self.program)
+        self.back_up_by_hand()
 
     def repair_files(self) -> None:
-        """Repair the files from the backups, and give up the others. Released versions have no repair."""
+        """Repair the files from the backups, and give up the others."""
         cluster = self.cluster
-        if self.program != ROOT or not cluster.has_files:
+        if not cluster.has_files:
             return
         wait_until(lambda: cluster.store_problems() == {""}, "the file store")
         files = live_files(cluster.history)

@@ -13,6 +13,7 @@ from tests.scenarios.recovery.accidents.stores import Bucket, Directory
 from tests.support import second_user
 from tests.support.cluster import NodeProcess
 from tests.support.released import released_program
+from tests.support.server import ROOT
 from wukong.limits import DAY_MS, HOUR_MS
 
 Step = Callable[[Site], None]
@@ -29,9 +30,8 @@ def daily_job(site: Site) -> None:
     site.job(is_daily=True)
 
 
-def backup_by_an_old_version(site: Site) -> None:
-    version = released_program(site.rng.choice(("0.7", "0.8")))
-    site.back_up_by_hand(version, *site.rng.choice(([], ["--incremental"])))
+def backup_by_hand(site: Site) -> None:
+    site.back_up_by_hand(*site.rng.choice(([], ["--incremental"])))
 
 
 def backup_of_stopped_disks(site: Site) -> None:
@@ -43,7 +43,7 @@ def backup_of_stopped_disks(site: Site) -> None:
     cluster.start()
 
 
-BACKUPS = (hourly_job, daily_job, backup_by_an_old_version, backup_of_stopped_disks)
+BACKUPS = (hourly_job, daily_job, backup_by_hand, backup_of_stopped_disks)
 
 
 # -- snapshots of machines
@@ -136,7 +136,7 @@ def backup_of_a_stale_disk(site: Site) -> None:
 def power_cut(site: Site) -> None:
     """All processes die, perhaps in the middle of a backup."""
     cluster = site.cluster
-    command = site.shell.start(site.program, ("backup", site.backups, *cluster.api), site.shell.new_path("command"))
+    command = site.shell.start(ROOT, ("backup", site.backups, *cluster.api), site.shell.new_path("command"))
     before = set(site.backups.iterdir())
     wait_until(lambda: command.poll() is not None or set(site.backups.iterdir()) - before, "the backup")
     command.kill()
@@ -195,7 +195,7 @@ def forgotten_timer(site: Site) -> None:
     """The server moves by backup and restore. The job of the old machine goes on, although its server is stopped."""
     site.copy_elsewhere()
     if site.rng.random() < 0.5:
-        site.back_up_by_hand(site.program)
+        site.back_up_by_hand()
     old_backups, old_api = shutil.copytree(site.backups, site.shell.new_path("old")), site.cluster.api
     site.recover(_newest_restorable_backup(site))
     site.chat()
@@ -241,7 +241,7 @@ def damaged_database(site: Site) -> None:
     files = cluster.unharmed_files()
     site.start_with_same_files(added[0])
     site.cluster.check_downloads(files)
-    site.back_up_by_hand(site.program)
+    site.back_up_by_hand()
 
 
 def full_backup_disk(site: Site) -> None:
@@ -292,14 +292,15 @@ def purge(site: Site) -> None:
 
 
 def backup_by_another_user(site: Site) -> None:
-    """Root takes backups by hand. The job's user can read that of today's version, but not that of a released one."""
+    """Root takes backups by hand. The job's user can read the first, but root has taken the second away."""
     if not second_user.is_available():
         return
     with site.job_as_second_user():
-        for version in (site.program, released_program("0.8")):
-            site.back_up_as_root(version, *site.rng.choice(([], ["--incremental"])))
+        for _ in range(2):
+            site.back_up_as_root(*site.rng.choice(([], ["--incremental"])))
             site.chat()
         *_, readable, unreadable = site.record.present()
+        second_user.give_to(0, unreadable.path)
         site.has_obstacles = True
         done = site.job(is_daily=site.rng.random() < 0.5)
         (denial,) = (line for line in done.output.splitlines() if "has no access" in line)
@@ -360,7 +361,7 @@ def begin(site: Site, first_version: Path) -> None:
     site.cluster.program = first_version
     site.cluster.start()
     site.chat()
-    site.back_up_by_hand(first_version)
+    site.back_up_by_hand()
     if first_version == released_program("0.7") and site.rng.random() < 0.5:
         (backup,) = site.record.present()
         site.cluster.kill()
@@ -371,10 +372,10 @@ def begin(site: Site, first_version: Path) -> None:
         ]
         assert site.shell.wukong(first_version, "restore", backup.path, *nodes).status == 0
         site.cluster.start()
-        site.back_up_by_hand(first_version)
-    if first_version != site.program:
+        site.back_up_by_hand()
+    if first_version != ROOT:
         site.cluster.stop()
-        site.cluster.program = site.program
+        site.cluster.program = ROOT
         site.cluster.start()
     daily_job(site)
 
@@ -382,7 +383,7 @@ def begin(site: Site, first_version: Path) -> None:
 def play_round(site: Site, event: Step) -> None:
     rng = site.rng
     if rng.random() < 0.5:
-        # Until then, a site that began with an old version keeps that log format.
+        # Until then, a site that began with an old version has not switched to the newest log format.
         site.cluster.call("/cluster/upgrade", {})
         site.cluster.settle()
     site.chat()
