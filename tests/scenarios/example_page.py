@@ -2,12 +2,12 @@
 
 from playwright.async_api import Page
 
-from tests.support.released import text_of
+from tests.support.released import COMMITS, NEWEST, text_of
 
 
 async def use_released_client(page: Page) -> None:
-    """Give a page the last JavaScript client that knows only the 13 first calls."""
-    source = text_of("4b38d538", "sdk/js/wukong-client.js")
+    """Give a page the JavaScript client of the last release."""
+    source = text_of(COMMITS[NEWEST], "sdk/js/wukong-client.js")
     await page.route("**/wukong-client.js", lambda route: route.fulfill(body=source, content_type="text/javascript"))
 
 

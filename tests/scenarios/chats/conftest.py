@@ -42,7 +42,8 @@ class User:
 
     async def in_each_chat(self, action: Callable[[str, Chat], Awaitable[Any]]) -> dict[str, Any]:
         """Run an action for all rows concurrently, and return the results by row."""
-        return dict(zip(self.chats, await asyncio.gather(*map(action, self.chats, self.chats.values())), strict=True))
+        results = await asyncio.gather(*(action(row, chat) for row, chat in self.chats.items()))
+        return dict(zip(self.chats, results, strict=True))
 
     async def create_chat(self, row: str, chat: Chat) -> None:
         if chat.type == TEMP:
