@@ -12,7 +12,9 @@ RELEASED = json.loads(INTERFACES.read_text())
 
 MUST = "must be given"
 
-CORRECTED: dict[str, str] = {"openapi/operations/get_docs_": "Go clients did not compile, because of get_docs"}
+CORRECTED: dict[str, str] = {
+    "routes/GET /cluster/status/answers/200/troubles/null": "only servers before 0.3 omitted the list"
+}
 """Intentional differences, with their reasons."""
 
 
