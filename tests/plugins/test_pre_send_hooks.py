@@ -475,3 +475,5 @@ async def test_a_required_plugin_becomes_ready_although_its_script_starts_anothe
         await until(lambda: all(each.is_ready.is_set() for each in env.plugins.running.values()))
     finally:
         os.killpg(os.getpgid(env.connection.pid), signal.SIGKILL)
+    # Otherwise the event loop may end with their connections still open.
+    await until(lambda: not env.plugins.running)
