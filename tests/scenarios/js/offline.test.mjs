@@ -1,6 +1,7 @@
 /** The chats in the client's storage: starts without a network, and what must leave the storage. */
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
+import { setImmediate } from "node:timers/promises";
 import { GROUP, WukongClient } from "wukong-im-client";
 import { createBackend, signToken } from "wukong-im-client/backend";
 import { api, until } from "./setup.mjs";
@@ -46,6 +47,8 @@ function scenario(title, ways, body) {
         await open(teamOf(client));
         await client.refresh();
         client.stop();
+        // Its last write needs only microtasks. It must not follow what the next client does to the storage.
+        await setImmediate();
         await until(() => storage.has("text one"));
       };
       await api.channel({ ...team, subscribers: [ann, ben] });

@@ -8,7 +8,6 @@ import msgspec
 
 from scripts.lib.js_calls import declare_calls, find_history_calls
 from wukong.api.user_calls.fields import ChatFields, ReadFields, Switch
-from wukong.api.user_calls.files.uploads import FilesShape
 from wukong.api.user_calls.lists import entries
 from wukong.api.user_calls.lists.chat_writes import SetChatFields
 from wukong.api.user_calls.table import CALLS, CallKind
@@ -20,7 +19,6 @@ class Entry(entries.Entry, kw_only=True):
 
 class SyncAnswer(msgspec.Struct):
     chats: list[Entry]
-    files: FilesShape | None = None
 
 
 class StarFields(SetChatFields, kw_only=True):
@@ -40,10 +38,10 @@ def test_a_new_call_gets_the_types_of_its_body_and_answer() -> None:
     assert re.findall(r"count_stars: (.*);", text) == ["ChatFields", "number[]"]
 
 
-def test_a_new_switch_is_listed_and_is_optional_in_entries_because_older_servers_lack_it() -> None:
+def test_a_new_switch_is_listed_and_typed_in_entries() -> None:
     sync, set_chat = CALLS["sync"]._replace(run=sync_with_stars), CALLS["set_chat"]._replace(fields=StarFields)
     text = declare_calls(CALLS | {"sync": sync, "set_chat": set_chat})
-    assert re.findall(r"/\*\* It has a star \*/\n +(.*);", text) == ["starred: boolean", "starred?: boolean"]
+    assert re.findall(r"/\*\* It has a star \*/\n +(.*);", text) == ["starred: boolean", "starred: boolean"]
     [switches] = map(json.loads, re.findall(r"CHAT_SWITCHES = (.*) as const", text))
     assert {"muted", "pinned", "starred"} <= set(switches)
     assert {"deleted", "disbanded", "channel_id"}.isdisjoint(switches)
