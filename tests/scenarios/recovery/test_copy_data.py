@@ -254,7 +254,7 @@ async def test_a_peer_with_the_previous_release_is_refused(nodes: Nodes) -> None
     peer = nodes.make(1)
     peer.program = released_program(NEWEST)
     await asyncio.to_thread(peer.start)
-    assert "install the same version" in await run_command(copy_arguments(nodes.make(2), peer), fails=True)
+    assert "Install the same version" in await run_command(copy_arguments(nodes.make(2), peer), fails=True)
 
 
 async def test_the_token_comes_from_the_option_or_the_configuration(nodes: Nodes) -> None:

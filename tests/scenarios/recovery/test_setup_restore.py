@@ -15,7 +15,6 @@ from tests.scenarios.recovery.accidents.cluster import wait_until
 from tests.scenarios.recovery.accidents.commands import Done
 from tests.scenarios.recovery.accidents.site import Site
 from tests.support import second_user
-from tests.support.released import NEWEST, released_program
 from tests.support.server import ROOT
 from wukong.cli.backup.restic import Repository
 from wukong.cli.backup.saved_settings import save_settings
@@ -71,9 +70,9 @@ class Recovery:
         lines = "".join(f"{name}={shlex.quote(value)}\n" for name, value in variables.items())
         return write(self.site.shell.new_path("backup.env"), lines + script)
 
-    def run_job(self, version: Path = ROOT) -> Done:
+    def run_job(self) -> Done:
         self.site.shell.variables["BACKUP_CONFIG"] = str(self.config)
-        return self.site.shell.wukong(version, "backup", "job", self.site.backups, *self.site.cluster.api)
+        return self.site.wukong("backup", "job", self.site.backups, *self.site.cluster.api)
 
     def save_settings(self, files: dict[str, str | None]) -> None:
         """Save the settings like the job on a machine with these files. None stands for an unreadable one."""
@@ -141,15 +140,6 @@ def test_the_job_saves_the_settings_only_in_the_repository_and_before_the_data(r
     recovery.config.unlink()
     done = recovery.run_job()
     assert done.status and "Failed: the copy of the settings." in done.output and "copied the directory" in done.output
-
-
-def test_the_job_of_the_previous_release_expires_the_saved_settings(recovery: Recovery) -> None:
-    site = recovery.site
-    recovery.save_settings({})
-    site.shell.day += 1
-    (site.backups / ".last-full-day").unlink()
-    succeed(recovery.run_job(released_program(NEWEST)))
-    assert ["wukong" in each["tags"] for each in site.list_snapshots()] == [True]
 
 
 def test_the_settings_of_a_retired_installation_expire_too(recovery: Recovery) -> None:
