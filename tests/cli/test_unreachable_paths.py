@@ -1,5 +1,6 @@
 """Commands name a path that they cannot reach, and the cause. A link to itself is unreachable even for root."""
 
+import asyncio
 import errno
 import os
 from pathlib import Path
@@ -7,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.cli.conftest import RunWukong
+from tests.support.server import ServerProcess
+from tests.support.waiting import until
 from wukong.cli.common.wukongim_args import translate_arguments
 from wukong.errors import DataError
 from wukong.store.datadir import DataDir
@@ -91,3 +94,16 @@ def test_a_node_does_not_start_empty_beside_an_unreachable_file(name: str) -> No
     Path("data", name).symlink_to("../loop")
     with pytest.raises((DataError, OSError), match=CAUSE):
         DataDir(Path("data"), node_id=1, slot_count=1)
+
+
+@pytest.mark.usefixtures("starts_server")
+async def test_a_server_logs_that_it_cannot_reach_its_plugins(tmp_path: Path) -> None:
+    (tmp_path / "plugins").symlink_to("loop")
+    server = ServerProcess(tmp_path)
+    try:
+        await asyncio.to_thread(server.start)
+        await until(server.complaints)
+    finally:
+        server.kill()
+    (complaint,) = server.complaints()
+    assert f"{CAUSE}: '{tmp_path / 'plugins'}'" in complaint
