@@ -106,4 +106,4 @@ def index_terms(text: str) -> str:
 
 
 def _pairs(run: str) -> Iterator[str]:
-    return map(add, run, run[1:])
+    return map(add, run, run[1:], strict=False)
