@@ -1,5 +1,6 @@
 """Which files a backup needs, and how stopped nodes' files get into a backup and out of it again."""
 
+import errno
 import hashlib
 import json
 import os
@@ -255,6 +256,15 @@ def test_copies_leave_room_for_two_full_backups(disks: Disks, monkeypatch) -> No
     monkeypatch.setattr(saving, "read_disk_usage", lambda path: DiskUsage(next(free_bytes), 9 * GIB))
     saver.copy_from(disks.store)
     assert (stored_files(path), list(wanted)) == ({data_of(1)}, [id_of(0), id_of(2)])
+
+
+def test_a_backup_of_a_stopped_node_says_why_it_cannot_read_a_file(tmp_path: Path) -> None:
+    disks = Disks(tmp_path)
+    disks.path_of(0).unlink()
+    disks.path_of(0).symlink_to(disks.path_of(0))
+    backup, faults = disks.back_up(directory=disks.store)
+    assert faults.problem.endswith(os.strerror(errno.ELOOP))
+    assert (backup.manifest.files.count, backup.manifest.files.lacking) == (2, 1)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.server import ROOT
+from wukong.errors import DataError
+from wukong.store.datadir import lock_directory
 from wukong.util import paths
 
 READERS = [paths.exists, paths.is_dir, paths.is_file, paths.is_symlink, paths.list_dir]
@@ -26,6 +28,15 @@ def test_a_missing_path_is_false_and_an_unreachable_one_raises(read: Callable[[P
     with pytest.raises(OSError, match="loop/below") as raised:
         read(tmp_path / "loop" / "below")
     assert raised.value.errno == errno.ELOOP
+
+
+@pytest.mark.parametrize("name", ["link", "link/below"])
+def test_a_link_to_an_unmounted_disk_is_named_as_the_cause(tmp_path: Path, name: str) -> None:
+    (tmp_path / "link").symlink_to(tmp_path / "disk")
+    with pytest.raises(DataError, match=r"link links to .*disk, which is missing"):
+        lock_directory(tmp_path / name)
+    (tmp_path / "disk").mkdir()
+    paths.check_links(tmp_path / name)
 
 
 def test_files_folders_and_links_are_told_apart_and_listed(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from threading import Thread
 from typing import Final
 
 from wukong.limits import MIB
+from wukong.util import paths
 from wukong.util.process import reopen_if_moved
 
 MAX_FILE_BYTES: Final = 100 * MIB
@@ -30,6 +31,7 @@ class LogFileHandler(logging.Handler):
     """
 
     def __init__(self, directory: Path) -> None:
+        paths.check_links(directory)
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._files = [_RotatingFile(directory / "info.log"), _RotatingFile(directory / "error.log")]
         self._files[1].setLevel(logging.ERROR)

@@ -4,6 +4,7 @@
 may not reach, or that is on a failed disk, looks as if it had never existed. These functions raise the error instead.
 """
 
+import errno
 import fnmatch
 import os
 import stat
@@ -27,6 +28,14 @@ def is_file(path: str | Path) -> bool:
 
 def is_symlink(path: str | Path) -> bool:
     return stat.S_ISLNK(_read_mode(path, follow_symlinks=False))
+
+
+def check_links(path: Path) -> None:
+    """Raise FileNotFoundError if a path is, or lies below, a link whose target is missing. Call it before `mkdir`."""
+    for link in (path, *path.parents):
+        if is_symlink(link) and not exists(link):
+            text = f"{link} links to {link.readlink()}, which is missing, so check whether its disk is mounted"
+            raise FileNotFoundError(errno.ENOENT, text, str(path))
 
 
 def list_dir(directory: Path, pattern: str = "*") -> list[Path]:

@@ -272,7 +272,8 @@ def test_an_outdated_member_is_not_called_missing(awaits: str) -> None:
     outdated = [RejectedProcess(3, "three:1", "f", Refusal.OUTDATED)]
     status = cluster_status(*nodes, slots=[slot_status(0, 1, (1, 2, 3))], rejected=outdated, awaits=awaits)
     problems = check_cluster(status)
-    assert [each.name for each in problems] == (["outdated_peer"] if awaits else ["outdated_peer", "thin"])
+    assert [each.name for each in problems] == ["outdated_peer", "outdated_peer" if awaits else "thin"]
+    assert any("serves no clients" in each.text for each in problems) == bool(awaits)
     assert problems[0].advice.startswith("back up, stop all nodes, upgrade them and start them again")
 
 
@@ -555,7 +556,7 @@ def test_a_backend_is_blamed_only_if_no_node_reaches_it() -> None:
 def test_every_rule_is_tested_and_translated() -> None:
     found = [each for status, _ in CASES.values() for each in check_cluster(status)]
     found += [each for metrics, _ in NODE_CASES.values() for each in check_node(7, metrics)]
-    found += check_cluster(rejecting(Refusal.OUTDATED))
+    found += check_cluster(rejecting(Refusal.OUTDATED, awaits="a majority"))
     found += list(collect_node_problems({1: [], 7: found}))
     assert {each.name for each in found} == set(re.findall(r"@\w+_rule\ndef (\w+)", inspect.getsource(health_rules)))
     folder = CONSOLE_DIRECTORY

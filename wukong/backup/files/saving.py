@@ -201,12 +201,21 @@ class FileSaver:
         self.require_room(file.size)
         writer = CopyWriter(file.path_in(self.folder))
         try:
-            for chunk in _readable_chunks(source):
+            for chunk in self._read_chunks(source):
                 writer.write(chunk)
             if writer.size_bytes == file.size:
                 self.add_copy(file, writer.finish())
         finally:
             writer.abort()
+
+    def _read_chunks(self, path: Path) -> Iterator[bytes]:
+        """Yield as much of a file as can be read. A fault is recorded, and other files are still copied."""
+        try:
+            with suppress(FileNotFoundError), open_regular_file(path) as file:
+                while chunk := file.read(CHUNK_BYTES):
+                    yield chunk
+        except OSError as error:
+            self.problem = f"{path.parent}: {error.strerror}"
 
     def finish(self, part: FilesPart) -> FilesPart:
         """List the files that are still wanted as lacking, sync all, and complete the entry for the manifest."""
@@ -270,9 +279,3 @@ def save_stopped_files(
     if source.directory:
         saver.copy_from(source.directory)
     return saver.finish(part), saver.faults
-
-
-def _readable_chunks(path: Path) -> Iterator[bytes]:
-    with suppress(OSError), open_regular_file(path) as file:
-        while chunk := file.read(CHUNK_BYTES):
-            yield chunk

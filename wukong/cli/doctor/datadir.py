@@ -54,7 +54,7 @@ def check_parents(directory: Path) -> list[CheckResult]:
             if paths.is_dir(parent) and not os.access(parent, os.X_OK):
                 text = f"{user_name(os.geteuid())} has no permission to enter {parent}, which contains {directory}"
                 return [CheckResult(PERMISSIONS, ERROR, text, "run this command as the server's user")]
-        paths.exists(directory)
+        paths.check_links(directory)
     except OSError as error:
         text = f"{error.filename} cannot be reached: {error.strerror}"
         return [CheckResult(PERMISSIONS, ERROR, text, "check its links and its disk, as the server's user")]
