@@ -1,5 +1,6 @@
 """The steps of a seed. Each round has an event, a backup of some kind, and a restore that is checked."""
 
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -300,7 +301,8 @@ def backup_by_another_user(site: Site) -> None:
             site.back_up_as_root(*site.rng.choice(([], ["--incremental"])))
             site.chat()
         *_, readable, unreadable = site.record.present()
-        second_user.give_to(0, unreadable.path)
+        # Only the folder, because its files are hard links, which earlier backups share.
+        os.chown(unreadable.path, 0, 0)
         site.has_obstacles = True
         done = site.job(is_daily=site.rng.random() < 0.5)
         (denial,) = (line for line in done.output.splitlines() if "has no access" in line)
