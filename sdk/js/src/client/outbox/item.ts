@@ -291,7 +291,7 @@ export class Item {
 
   /** Returns an error if the action must not be sent any more. epoch: the present content epoch, if that is certain. */
   findObstacle({ installation, now }: Connection, epoch?: string): Error | undefined {
-    // The file isn't uploaded again: some tab may have sent the message, and before format 13 a new URL makes a second one.
+    // The file isn't uploaded again: some tab may have sent the message with this URL.
     const uploaded = this.isMessage() ? this.action.uploaded : undefined;
     if (uploaded && now + EXPIRY_MARGIN_S > uploaded.expiresAt) {
       return giveUp("file_lost", "the server has deleted the file, because it was not sent in time; send it again");
