@@ -102,6 +102,18 @@ test("an undefined list replaces nothing, but an omitted, null or empty one does
   await api.channel({ ...group("g"), subscribers: undefined });
 });
 
+test("a removal without a type names a group, so that it works with WuKongIM", async (context) => {
+  const { api, requests } = serve(context);
+  for (const channel_type of [undefined, null, 0, 9]) {
+    const row = { channel_id: "g", channel_type, subscribers: ["ann"] };
+    for (const body of [row, { toJSON: () => row }]) {
+      await api.channelSubscriberRemove(body);
+      assert.deepEqual(requests.pop().json, { ...row, channel_type: channel_type || 2 });
+    }
+  }
+  await rejects(api.channelSubscriberRemove({ channel_id: "g", channel_type: NaN }), /^channel_type/);
+});
+
 test("fields that an endpoint ignores can have any value", async (context) => {
   const { api, requests } = serve(context, ({ path }) => (path.includes("sync") ? [] : { ...OK, subscribers: [] }));
   const row = { ...group("g"), owner_uid: 7, uid: 1.5, uids: 12, score: NaN, data: new Map(), members: [{ uid: 7 }] };
