@@ -449,6 +449,8 @@ async def test_a_frozen_plugin_behind_a_script_is_killed_and_restarted(
     monkeypatch.setattr(connections, "FROZEN_S", 0.1)
     install_behind_script(env.folder)
     await env.until_followed()
+    # Behind a script, a plugin counts as ready before it has recorded its start.
+    await env.until_setting_up()
     frozen = env.connection
     os.kill(frozen.pid, signal.SIGSTOP)
     with pytest.raises(HookFailed):
