@@ -85,10 +85,11 @@ def test_every_command_runs_on_a_tiny_site_and_leaves_no_copy(tmp_path: Path) ->
     assert first_figure(table_of(maintenance, "copy"), "the new node's store, MB") > 10
     assert first_figure(table_of(maintenance, "copy"), "  copy-data") > 0
 
-    options = "--only verify --against HEAD --rounds 1 --slow-disk --latency-ms 0"
+    other_site = shutil.copytree(site, tmp_path / "site-2")
+    options = f"--only verify --against HEAD --against-site {other_site} --rounds 1 --slow-disk --latency-ms 0"
     verify = table_of(run_benchmark("maintenance", site, options), "verify")
     assert re.search(r"^seconds .* to ", verify, re.MULTILINE)
     assert first_figure(verify, "bystander's messages in all rounds") > 0
     assert first_figure(verify, "peak memory of others, MiB") > 0
     assert first_figure(verify, "new terms in all rounds") == 0
-    assert list(tmp_path.iterdir()) == [site]
+    assert sorted(tmp_path.iterdir()) == [site, other_site]

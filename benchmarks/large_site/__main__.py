@@ -32,6 +32,9 @@ size takes a few minutes and 1 GB. To compare with an earlier commit, let that c
 open it:
 
     python -m benchmarks.large_site make /var/tmp/site --commit 2f414e1e
+
+A site has the default number of slots of the commit that makes it. To compare each commit with its own default, make
+two sites of the same size, and pass the earlier commit's site as --against-site.
 """
 DAY = """Run the operations of the busiest hour on a slow disk, and measure reads and waits.
 
@@ -83,6 +86,7 @@ def add_only_option(parser: argparse.ArgumentParser, known: Collection[str]) -> 
 
 def add_site_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--against", metavar="COMMIT", help="also run the commit that has made the site, in turns")
+    parser.add_argument("--against-site", type=Path, metavar="FOLDER", help="another site, for the commit of --against")
     parser.add_argument("--cache", choices=("cold", "lists", "all"), default="cold", help=CACHE)
     parser.add_argument("--latency-ms", type=non_negative_float, default=1.0, help="of each read and sync (1)")
     parser.add_argument("--iops", type=positive_int, default=3_000, help="the disk's requests per second (3000)")
@@ -107,7 +111,7 @@ def build_parser() -> argparse.ArgumentParser:
     ) -> argparse.ArgumentParser:
         command = commands.add_parser(name, help=text.splitlines()[0], description=text, formatter_class=formatter)
         command.add_argument("site", type=Path, help="the site's folder")
-        command.set_defaults(run=run, against=None)
+        command.set_defaults(run=run)
         return command
 
     command = add_command("make", MAKE, None)
@@ -156,8 +160,8 @@ def main() -> None:
         make(options.site.resolve(), options)
         return
     site = Site(options.site.resolve())
-    if options.against:
-        site.check_made_before(options.against)
+    if options.against_site and not options.against:
+        raise SystemExit("--against-site needs --against, which names the commit that runs on that site")
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     try:
         options.run(site, options)

@@ -4,7 +4,7 @@ import os
 import sys
 from pathlib import Path
 
-from benchmarks.large_site.fill import PREFIXES
+from benchmarks.large_site.fill import read_prefixes
 from wukong.channel.schema.row_keys import IDEMPOTENCY, MESSAGE, prefix_end
 from wukong.store.rocks import RocksStore, open_read_only
 
@@ -30,7 +30,7 @@ def read_file(path: Path) -> None:
 def main(path: Path) -> None:
     """Read the rows of chats, and the newest table files in full."""
     with open_read_only(path) as store:
-        for prefix in PREFIXES:
+        for prefix in read_prefixes(path):
             for start, end in _RANGES:
                 read_range(store, prefix + start, prefix + end)
         for table in store._db.live_files():

@@ -18,11 +18,11 @@ from benchmarks.day import PEAK_HOUR_SHARE
 from benchmarks.day_mix import DAY
 from benchmarks.figures import format_figures, format_names, medians
 from benchmarks.large_site.client import Client
-from benchmarks.large_site.folder import Site
+from benchmarks.large_site.folder import Site, compared_sites
 from benchmarks.large_site.slow_site import SlowSite, describe, run_on_slow_disks
 from benchmarks.large_site.timings import BYSTANDER, Timings, in_background, log_in_bystander, send_as_bystander
 from benchmarks.large_site.trace import Trace
-from benchmarks.servers import Nodes, Server, compared_servers
+from benchmarks.servers import Nodes, Server
 from wukong.cli.common.raw_connection import RawConnection
 from wukong.constants import PERSON
 
@@ -136,11 +136,12 @@ def show(title: str, servers: list[Server], rounds: list[list[Phase]], options: 
 def run(site: Site, options: argparse.Namespace) -> None:
     print(f"{describe(site, options)}; medians of {options.rounds} round(s) of {options.seconds:g} s", flush=True)
 
-    def run_round(number: int, server: Server) -> list[Phase]:
+    def run_round(number: int, site: Site, server: Server) -> list[Phase]:
         print(f"round {number + 1}, {server.name}; load of the machine: {os.getloadavg()[0]:.1f}", file=sys.stderr)
         return run_on_slow_disks(site, server, options, partial(measure_round, options))
 
-    with compared_servers(options.against) as servers:
-        rounds = [[run_round(number, server) for server in servers] for number in range(options.rounds)]
+    with compared_sites(site, options) as compared:
+        rounds = [[run_round(number, *each) for each in compared] for number in range(options.rounds)]
+    servers = [server for _, server in compared]
     for index, daily_users in enumerate(options.daily):
         show(f"{daily_users:,} daily users", servers, [[phases[index] for phases in each] for each in rounds], options)

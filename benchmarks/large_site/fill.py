@@ -21,7 +21,7 @@ from typing import Any, cast
 from rocksdict import WriteOptions
 
 from benchmarks.large_site.shape import LAYERS, PEER_WEIGHTS, Shape, text_payload, token_of, uid_of, word_of
-from benchmarks.stored_chats import SLOT_COUNT, open_for_filling
+from benchmarks.stored_chats import open_for_filling
 from wukong.channel.commands import ChannelInfo, PutChannel, SetToken
 from wukong.channel.messages.idempotency import idempotency_key
 from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
@@ -39,7 +39,6 @@ from wukong.store.overlay import Overlay
 from wukong.store.rocks import RocksStore
 
 OLD_SHARE = 0.88
-PREFIXES = [slot_prefix(slot, 0) for slot in range(SLOT_COUNT)]
 _YEAR_MS = 365 * 86_400_000
 _HOUR_MS = 3_600_000
 _BATCH_ROWS = 20_000
@@ -50,6 +49,12 @@ _PAYLOADS_COUNT = 100_000
 # What a daily user sends, as in day_mix.py.
 _PERSON_MESSAGES_PER_DAY = 16
 _GROUP_MESSAGES_PER_DAY = {20: 4, 200: 1.8, 2_000: 0.2}
+
+
+def read_prefixes(store_path: Path) -> list[bytes]:
+    """The key prefix of each slot. The server that has created the data directory has chosen their number."""
+    slot_count = json.loads(store_path.with_name("node.json").read_text())["slot_count"]
+    return [slot_prefix(slot, 0) for slot in range(slot_count)]
 
 
 def draw_payloads(rng: random.Random) -> list[bytes]:
@@ -75,6 +80,7 @@ class Filler:
 
     def __init__(self, store: RocksStore, shape: Shape, messages_count: int) -> None:
         self._store, self._shape, self._messages_count = store, shape, messages_count
+        self._prefixes = read_prefixes(Path(store.path))
         self._rng = random.Random(1)
         self._started_at = time.time()
         self._first_ms = int(self._started_at * 1000) - _YEAR_MS - _HOUR_MS
@@ -83,7 +89,7 @@ class Filler:
         self._message_channels = draw_channels(shape, self._rng)
         self._slots, self._parts = array("B"), list[bytes]()
         for channel in shape.channels():
-            self._slots.append(slot_of(channel.id, SLOT_COUNT))
+            self._slots.append(slot_of(channel.id, len(self._prefixes)))
             self._parts.append(channel_part(channel))
         self._group_members = shape.group_members()
         self._group_heads: dict[int, Head] = {}
@@ -123,7 +129,7 @@ class Filler:
 
     def _create_tokens_and_groups(self) -> None:
         overlay = Overlay(self._store)
-        states = [State(slot, overlay.view(prefix)) for slot, prefix in enumerate(PREFIXES)]
+        states = [State(slot, overlay.view(prefix)) for slot, prefix in enumerate(self._prefixes)]
 
         def apply(slot: int, command: Any) -> None:
             state = states[slot]
@@ -135,7 +141,7 @@ class Filler:
                 overlay.commit()
 
         for uid in self._uids:
-            apply(slot_of(uid, SLOT_COUNT), SetToken(uid, 0, hash_token(token_of(uid)), LEVEL_MASTER))
+            apply(slot_of(uid, len(states)), SetToken(uid, 0, hash_token(token_of(uid)), LEVEL_MASTER))
         for number, members in self._group_members.items():
             slot, part = self._slots[number], self._parts[number]
             for start in range(0, len(members), _MEMBERS_PER_COMMAND):
@@ -160,7 +166,7 @@ class Filler:
 
     def _write_chats(self) -> None:
         """Write all heads, the users' rows in one-to-one chats, and the number of each user's channels in each slot."""
-        counts = [array("H", [0]) * len(self._uids) for _ in PREFIXES]
+        counts = [array("H", [0]) * len(self._uids) for _ in self._prefixes]
         for number, part in enumerate(self._parts):
             self._put_head(number)
             for user in self._members_of(number):
@@ -203,7 +209,7 @@ class Filler:
         self._put(self._slots[number], key, encode_user(row))
 
     def _put(self, slot: int, key: bytes, value: bytes) -> None:
-        self._rows[PREFIXES[slot] + key] = value
+        self._rows[self._prefixes[slot] + key] = value
         if len(self._rows) >= _BATCH_ROWS:
             self._write_batch()
 

@@ -15,7 +15,7 @@ import uvloop
 
 from benchmarks.figures import format_figures, format_names, medians, ratios
 from benchmarks.large_site.client import Client
-from benchmarks.large_site.folder import Site, work_folder
+from benchmarks.large_site.folder import Site, compared_sites, work_folder
 from benchmarks.large_site.nodes import create_nodes, running
 from benchmarks.large_site.slow_site import SlowDisks, describe
 from benchmarks.large_site.tasks import TASKS, Cluster, Tasks, has_copy_data, plan_sequences
@@ -27,11 +27,11 @@ from benchmarks.large_site.timings import (
     percentile,
     send_as_bystander,
 )
-from benchmarks.servers import Server, compared_servers, stop
+from benchmarks.servers import Server, stop
 from benchmarks.settling import wait_for_wukong
 from wukong.limits import MIB
 
-_CONFIG = "wukong: {{stopDelay: off, workers: {workers}{cache}}}\n"
+_CONFIG = "wukong: {{stopDelay: off, slotCount: {slots}, workers: {workers}{cache}}}\n"
 _SAMPLE_INTERVAL_S = 0.1
 _LABEL_WIDTH = 34
 
@@ -114,7 +114,7 @@ def run_sequence(site: Site, server: Server, options: argparse.Namespace, names:
     with work_folder(site.path) as work:
         disks = SlowDisks(site, options, work) if options.slow_disk else None
         cache = f", storeCacheBytes: {disks.store_cache_bytes}" if disks else ""
-        config = _CONFIG.format(workers=options.workers, cache=cache)
+        config = _CONFIG.format(slots=len(site.prefixes), workers=options.workers, cache=cache)
         nodes = create_nodes(site, server, work, options.nodes, config)
         cluster = Cluster(server, nodes, config, disks, can_copy_data="copy" in names and has_copy_data(server))
         for node in nodes:
@@ -156,7 +156,7 @@ def run(site: Site, options: argparse.Namespace) -> None:
     rounds_count = options.rounds or (3 if options.against else 1)
     print(f"{describe(site, options)}; medians of {rounds_count} round(s)", flush=True)
 
-    def run_round(number: int, server: Server) -> dict[str, Outcome]:
+    def run_round(number: int, site: Site, server: Server) -> dict[str, Outcome]:
         print(f"round {number + 1}, {server.name}; load of the machine: {os.getloadavg()[0]:.1f}", file=sys.stderr)
         outcomes: dict[str, Outcome] = {}
         for names in plan_sequences(set(options.only)):
@@ -164,8 +164,9 @@ def run(site: Site, options: argparse.Namespace) -> None:
             outcomes = run_sequence(site, server, options, names) | outcomes
         return outcomes
 
-    with compared_servers(options.against) as servers:
-        rounds = [[run_round(number, server) for server in servers] for number in range(rounds_count)]
+    with compared_sites(site, options) as compared:
+        rounds = [[run_round(number, *each) for each in compared] for number in range(rounds_count)]
+    servers = [server for _, server in compared]
     for name in TASKS:
         if name in rounds[0][0]:
             show(name, servers, [[outcomes[name] for outcomes in each] for each in rounds])

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from benchmarks.large_site.fill import PREFIXES
 from benchmarks.large_site.folder import DATA, STORE, Site, copy_with_links
 from benchmarks.servers import START_S, NodeConfig, Server, stop, wait_for_workers, wait_healthy, write_configs
 from wukong.channel.schema import row_keys
@@ -92,7 +91,7 @@ def _add_site_rows(site: Site, store_path: Path) -> None:
     shutil.rmtree(store_path)
     copy_with_links(site.path / STORE, store_path)
     with closing(RocksStore(store_path)) as store:
-        for prefix in PREFIXES:
+        for prefix in site.prefixes:
             for start, end in _NODE_RANGES:
                 store.write({key: None for key, _ in store.scan(prefix + start, prefix + end)})
         store.write(own_rows)

@@ -8,10 +8,9 @@ from typing import NamedTuple
 
 from benchmarks.figures import format_figures, format_names
 from benchmarks.large_site.disk import Counts
-from benchmarks.large_site.folder import Site
+from benchmarks.large_site.folder import Site, compared_sites
 from benchmarks.large_site.slow_site import SlowSite, describe, run_on_slow_disks
 from benchmarks.large_site.trace import Trace
-from benchmarks.servers import compared_servers
 
 _REPEATS = 30
 _REPEATS_OF_COSTLY = {"first_start": 6, "group_2000": 6, "add_200_members": 3}
@@ -49,10 +48,11 @@ async def measure(names: list[str], site: SlowSite) -> dict[str, Reads]:
 def run(site: Site, options: argparse.Namespace) -> None:
     print(describe(site, options), flush=True)
     results = []
-    with compared_servers(options.against) as servers:
-        for server in servers:
+    with compared_sites(site, options) as compared:
+        for own_site, server in compared:
             print(f"measuring {server.name}", file=sys.stderr)
-            results.append(run_on_slow_disks(site, server, options, partial(measure, options.only)))
+            results.append(run_on_slow_disks(own_site, server, options, partial(measure, options.only)))
+    servers = [server for _, server in compared]
     names = format_names([server.name for server in servers])
     titles = "".join(f"{title:>{len(names)}}" for title in ("reads", "loop waits", "KiB"))
     print(f"\n{'for one operation':18}{titles}\n{'':18}{names * 3}")
