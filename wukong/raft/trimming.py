@@ -69,7 +69,8 @@ def trim_index(
     log = raw.log
     # All groups share one half of the limit, and the few that have a running snapshot the other.
     half = config.pinned_bytes // 2
-    most_bytes = max(config.retain_bytes, half // group_count + (half // PINNED_GROUPS if pinned is not None else 0))
+    snapshot_bytes = 0 if pinned is None else half // min(group_count, PINNED_GROUPS)
+    most_bytes = max(config.retain_bytes, half // group_count + snapshot_bytes)
     end = base = log.base_index
     kept = log.entry_bytes + ENTRY_OVERHEAD_BYTES * len(log)
     # Start at the oldest entry, so that only trimmed entries are visited.
