@@ -11,6 +11,7 @@ import pytest
 from tests.store.conftest import everything, model_scan
 from tests.support.memory_store import MemoryStore
 from tests.support.seeds import few_quick, seeds
+from wukong.limits import CHAT_ROWS_BYTES
 from wukong.store.interface import Reader, Store
 from wukong.store.overlay import Overlay, prefix_end
 from wukong.util.tasks import cancel_and_wait
@@ -102,13 +103,26 @@ def test_kept_rows_need_no_store_and_the_oldest_make_room(overlay: Overlay) -> N
     view, keys = overlay.view(PREFIX, kept_limit_bytes=1_000_000), [b"%d" % number for number in range(2_000)]
     overlay.store.write({PREFIX + key: bytes(1_000) for key in keys})
     overlay.get_and_keep([(view, key) for key in [*keys, b"missing"]])
-    assert 750 < len(view.kept.entries) < 1_000
+    (kept,) = view.kept.parts
+    assert 750 < len(kept) < 1_000
     overlay.store.close()
     assert overlay.get_and_keep([(view, keys[-1]), (view, b"missing")]) == [bytes(1_000), None]
     assert view.get(keys[-750]) == bytes(1_000)
-    for key in list(view.kept.entries):
+    for key in list(kept):
         view.delete(key)
-    assert (view.kept.entries, view.kept.size_bytes) == ({}, 0)
+    assert not kept
+
+
+def test_one_view_keeps_all_its_rows_in_small_dicts_and_drops_those_that_are_written() -> None:
+    overlay, keys = Overlay(MemoryStore()), [b"%d" % number for number in range(4_000)]
+    view = overlay.view(PREFIX, kept_limit_bytes=CHAT_ROWS_BYTES)
+    overlay.store.write(dict.fromkeys((PREFIX + key for key in keys), row := bytes(8_000)))
+    overlay.get_and_keep([(view, key) for key in keys])
+    assert all(key in view.kept for key in keys)
+    assert max(map(len, view.kept.parts)) < len(keys) / 8
+    for key in keys[::2]:
+        view.put(key, b"new")
+    assert [view.get(key) for key in keys] == [b"new", row] * 2_000
 
 
 def test_many_views_are_read_at_once_with_and_without_buffered_changes(overlay: Overlay) -> None:
@@ -155,7 +169,7 @@ async def test_a_prefetch_never_keeps_a_row_that_was_written_after_it_began(seed
         elif reads and not (read := reads.pop(chance.randrange(len(reads))))[0].cancelled():
             read[0].set_result(read[1])
         await asyncio.sleep(0)
-        kept_count += len(view.kept.entries)
+        kept_count += len(view.kept.parts[0])
         assert [view.get(key) for key in keys] == [model.get(key) for key in keys]
     await cancel_and_wait(prefetches)
     assert kept_count > 0
