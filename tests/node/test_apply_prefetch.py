@@ -63,11 +63,12 @@ def test_no_entry_waits_on_a_warm_store_and_none_without_commands():
     assert prefetcher.load_rows(entry(MESSAGE)) is None
 
 
-async def test_the_threads_share_a_large_entry_and_read_each_row_once():
+@pytest.mark.parametrize(("count", "shares"), [(1, [1, 1, 1]), (14, [2] * 8), (200, [READ_LIMIT_KEYS] * 12 + [10])])
+async def test_the_threads_share_an_entry_and_read_each_row_once(count, shares):
     prefetcher, _, store = cold_prefetcher()
-    messages = [SendMessage(MESSAGE.channel, False, "ann", b"hi", f"no{each}") for each in range(READ_LIMIT_KEYS)]
+    messages = [SendMessage(MESSAGE.channel, False, "ann", b"hi", f"no{each}") for each in range(count)]
     loading = prefetcher.load_rows(entry(*messages))
-    assert [len(values) for _, values in store.held] == [READ_LIMIT_KEYS, 2]
+    assert [len(values) for _, values in store.held] == shares
     store.release()
     await loading
 

@@ -43,6 +43,8 @@ async def test_each_group_keeps_its_order_whenever_reads_end_and_snapshots_arriv
         action, group = chance.random(), chance.randrange(3)
         if action < 0.45:
             waiting[group].append(Committed(group, index, 1, chance.choice((b"cold", b"warm")) + b"%d" % index))
+            if chance.random() < 0.5:
+                queue.expect(waiting[group][-1])
             queue.add(waiting[group][-1:])
         elif action < 0.7 and loads:
             loads.pop(chance.choice(list(loads))).set_result(None)
@@ -70,6 +72,27 @@ async def test_only_a_limited_number_of_entries_are_loaded_at_a_time():
     loads[b"cold1"].set_result(None)
     await asyncio.sleep(0)
     assert (take(queue), len(loads)) == ([], LOADING_LIMIT_COUNT + 1)
+
+
+async def test_rows_are_read_once_from_the_append_on_unless_the_entry_is_replaced():
+    queue = ApplyQueue(loads := Loads(), lambda: None)
+    queue.expect(kept := Committed(0, 2, 1, b"cold kept"))
+    queue.expect(Committed(0, 3, 1, b"warm replaced"))
+    loads.pop(kept.data).set_result(None)
+    queue.add([kept, Committed(0, 3, 2, b"cold new")])
+    assert (take(queue), list(loads)) == ([kept], [b"cold new"])
+
+
+async def test_the_rows_of_an_entry_are_read_before_it_is_committed(tmp_path):
+    indexes = []
+
+    def note_commit_index(entry):
+        if entry.data == b"new":
+            indexes.append((runtime.commit_index(0), entry.index))
+
+    async with running(tmp_path, load_rows=note_commit_index) as (runtime, machine):
+        await machine.put(0, b"new")
+        assert indexes == [(runtime.commit_index(0) - 1, runtime.commit_index(0))]
 
 
 async def test_an_entry_that_waits_for_its_rows_delays_only_its_own_group(tmp_path):

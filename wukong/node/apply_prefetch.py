@@ -1,21 +1,23 @@
-"""Prefetch for apply: threads read the rows of a committed entry from disk, while the entry waits in the apply queue.
+"""Prefetch for apply: threads read the rows of an entry from disk, while it is replicated or waits in the apply queue.
 
 The values are dropped. Apply only finds their blocks in the store's cache, so no result depends on a prefetch. Workers
 apply an entry after their core, and find the blocks in the system's page cache.
 """
 
 import asyncio
+import math
 from collections.abc import Sequence
+from itertools import batched
 from typing import Any, Final
 
 from wukong.channel.commands import decode_entry
 from wukong.channel.rule_table import keys_of
 from wukong.raft.statemachine import Committed
+from wukong.store.disk_reads import APPLY_THREADS
 from wukong.store.interface import Reader
 from wukong.store.overlay import Overlay, View
 
 READ_LIMIT_KEYS: Final = 16
-"""A thread reads its keys one by one, so several threads share a large entry."""
 
 
 class ApplyPrefetcher:
@@ -32,14 +34,15 @@ class ApplyPrefetcher:
         if not overlay.uses_disk() or not entry.data:
             return None
         keys = overlay.uncached(self._declared_keys(entry))
-        reads = [
-            overlay.timed_reads.start(keys[start : start + READ_LIMIT_KEYS], Reader.APPLY)
-            for start in range(0, len(keys), READ_LIMIT_KEYS)
-        ]
-        return asyncio.gather(*reads, return_exceptions=True) if reads else None
+        if not keys:
+            return None
+        # A thread reads its keys one by one, and all later entries of the slot wait for the last.
+        shares = batched(keys, min(math.ceil(len(keys) / APPLY_THREADS), READ_LIMIT_KEYS), strict=False)
+        reads = [overlay.timed_reads.start(list(share), Reader.APPLY) for share in shares]
+        return asyncio.gather(*reads, return_exceptions=True)
 
     def _declared_keys(self, entry: Committed) -> list[bytes]:
         view = self._views[entry.group]
         commands = (command for pack in decode_entry(entry.data) for command in pack.commands)
         keys = dict.fromkeys(key for command in commands for key in keys_of(command))
-        return [view.prefix + key for key in keys if key not in view.kept.entries]
+        return [view.prefix + key for key in keys if key not in view.kept]

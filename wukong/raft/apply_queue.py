@@ -1,7 +1,7 @@
 """The committed entries that wait to be applied, for their turn or for their rows to be read from disk."""
 
 import asyncio
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, NamedTuple
 
@@ -10,6 +10,8 @@ from wukong.raft.trimming import ENTRY_OVERHEAD_BYTES
 
 LOADING_LIMIT_COUNT: Final = 64
 """The most entries whose rows are read at a time. At this limit the disk is behind, and all groups wait."""
+EXPECTED_LIMIT_COUNT: Final = 4
+"""The most entries of a group whose rows are read before their turn."""
 
 LoadRows = Callable[[Committed], asyncio.Future[Any] | None]
 """Starts to read an entry's rows. Returns a future that must be done within a time limit, or None if there are none."""
@@ -32,6 +34,7 @@ class ApplyQueue:
         self._new: deque[Committed] = deque()
         self._held: dict[int, deque[_Held]] = {}  # by group
         self._released: deque[Committed] = deque()
+        self._expected: defaultdict[int, deque[_Held]] = defaultdict(deque)  # by group
         self._loading_count = 0
         self.size_bytes = 0
         """Of all entries, also those that are held. 0 if the queue is empty."""
@@ -40,6 +43,11 @@ class ApplyQueue:
     def has_work(self) -> bool:
         """Whether `pop_until` would take or examine an entry."""
         return bool(self._released or (self._new and self._loading_count < LOADING_LIMIT_COUNT))
+
+    def expect(self, entry: Committed) -> None:
+        """Start to read the rows of an entry that was just appended, so that the commit and the reads overlap."""
+        if len(expected := self._expected[entry.group]) < EXPECTED_LIMIT_COUNT:
+            expected.append(_Held(entry, self._load_rows(entry)))
 
     def add(self, entries: Iterable[Committed]) -> None:
         for entry in entries:
@@ -59,7 +67,7 @@ class ApplyQueue:
 
     def _take_or_hold(self, entry: Committed) -> Committed | None:
         # Also behind a held entry, so that the reads of a group's entries overlap.
-        loading = self._load_rows(entry)
+        loading = self._find_or_start_loading(entry)
         if loading is None and entry.group not in self._held:
             return entry
         self._held.setdefault(entry.group, deque()).append(_Held(entry, loading))
@@ -67,6 +75,15 @@ class ApplyQueue:
             self._loading_count += 1
             loading.add_done_callback(lambda _: self._end_loading(entry.group))
         return None
+
+    def _find_or_start_loading(self, entry: Committed) -> asyncio.Future[Any] | None:
+        expected = self._expected[entry.group]
+        while expected and expected[0].entry.index <= entry.index:
+            appended, loading = expected.popleft()
+            # Another leader may have replaced it.
+            if (appended.index, appended.term) == (entry.index, entry.term):
+                return None if loading is None or loading.done() else loading
+        return self._load_rows(entry)
 
     def _end_loading(self, group: int) -> None:
         self._loading_count -= 1
