@@ -18,7 +18,7 @@ class LightClient:
 
     async def post(self, path: str, body: bytes) -> tuple[int, bytes]:
         """Return the status and the body of the answer. Raises OSError and aiohttp.ClientError."""
-        connection = self._take_idle() or await self._connect()
+        connection = await self._take_connection()
         try:
             connection.transport.write(_HEAD % (path.encode(), self._host, len(body), body))
             head, content = await connection.read()
@@ -32,13 +32,10 @@ class LightClient:
             self._idle.append(connection)
         return head.code, answer
 
-    def _take_idle(self) -> ResponseHandler | None:
+    async def _take_connection(self) -> ResponseHandler:
         while self._idle:
             if (connection := self._idle.pop()).is_connected():
                 return connection
-        return None
-
-    async def _connect(self) -> ResponseHandler:
         loop = asyncio.get_running_loop()
         _, connection = await loop.create_connection(lambda: ResponseHandler(loop), self._url.host, self._url.port)
         connection.set_response_params()
