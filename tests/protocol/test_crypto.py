@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 from cryptography.hazmat.primitives import ciphers as library
+from cryptography.hazmat.primitives import padding
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers import algorithms, modes
 from hypothesis import given, settings
@@ -20,7 +21,6 @@ from wukong.protocol.crypto import (
     derive_key,
     encrypted_size_bytes,
     make_salt,
-    pkcs7_padding,
     public_key_text,
     recv_signed_text,
     send_signed_text,
@@ -78,7 +78,8 @@ def test_signatures_match_those_of_the_sdks(row: dict[str, Any]) -> None:
 def test_every_message_is_encrypted_from_the_same_iv_whatever_came_before(work: list[tuple[str, bytes]]) -> None:
     cipher = Cipher(KEY, IV)
     for action, plain in work:
-        encrypted = b64encode(raw_cbc(KEY, IV, plain + pkcs7_padding(len(plain))))
+        padder = padding.PKCS7(128).padder()
+        encrypted = b64encode(raw_cbc(KEY, IV, padder.update(plain) + padder.finalize()))
         if action == "encrypt":
             assert cipher.encrypt(plain) == encrypted
         elif action == "decrypt":
