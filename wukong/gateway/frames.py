@@ -11,6 +11,8 @@ from enum import IntEnum
 from struct import Struct
 from typing import Final
 
+from aiohttp._websocket.helpers import websocket_mask
+
 BINARY: Final = 0x82
 TEXT: Final = 0x81
 CLOSE: Final = 0x88
@@ -61,11 +63,10 @@ def close_frame(code: int) -> bytes:
 
 
 def unmask(mask: bytes, body: bytes) -> bytes:
-    """Decode a client's frame body: XOR with the repeated 4-byte mask. One big integer is faster than a loop."""
-    size = len(body)
-    words = (size + 3) >> 2
-    number = int.from_bytes(body, "little") ^ int.from_bytes((mask * words)[:size], "little")
-    return number.to_bytes(size, "little")
+    """Decode a client's frame body: XOR with the repeated 4-byte mask."""
+    unmasked = bytearray(body)
+    websocket_mask(mask, unmasked)
+    return bytes(unmasked)
 
 
 class _FrameError(Exception):

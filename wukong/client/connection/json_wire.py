@@ -12,7 +12,7 @@ from msgspec import Raw
 from wukong.client.connection.wire import CallAnswer, Received, WireEvent
 from wukong.errors import FrameTooLarge, ProtocolError
 from wukong.limits import MIB
-from wukong.protocol.json_fields import HEADER_BITS, SETTING_BITS
+from wukong.protocol.json_fields import HEADER_BITS, SETTING_BITS, Bits, switches_of
 from wukong.protocol.json_stream import JsonSplitter
 from wukong.protocol.packets import LATEST_VERSION, Connack, Disconnect, Event, Pong, Recv, Send, Sendack
 from wukong.protocol.reasons import ReasonCode
@@ -22,8 +22,6 @@ FRAME_LIMIT_BYTES: Final = 16 * MIB
 
 # The first letter of a request's id says what it is. A SEND's is followed by its client_seq.
 _LOGIN, _PING, _SEND, _CALL = "l", "p", "s", "c"
-
-_Bits = tuple[tuple[str, int], ...]
 
 
 class _ErrorData(msgspec.Struct):
@@ -117,8 +115,8 @@ class JsonProtocol:
 
     def send_frame(self, packet: Send) -> bytes:
         params = {
-            "header": _to_switches(packet.flags, HEADER_BITS),
-            "setting": _to_switches(packet.setting, SETTING_BITS),
+            "header": switches_of(packet.flags, HEADER_BITS),
+            "setting": switches_of(packet.setting, SETTING_BITS),
             "clientMsgNo": packet.client_msg_no,
             "channelId": packet.channel_id,
             "channelType": packet.channel_type,
@@ -133,7 +131,7 @@ class JsonProtocol:
         return _encode({"id": f"{_CALL}{number}", "method": "call", "params": {"name": name, "body": Raw(body)}})
 
     def recvack_frame(self, flags: int, message_id: int, message_seq: int) -> bytes:
-        params = {"header": _to_switches(flags, HEADER_BITS), "messageId": str(message_id), "messageSeq": message_seq}
+        params = {"header": switches_of(flags, HEADER_BITS), "messageId": str(message_id), "messageSeq": message_seq}
         return _encode({"method": "recvack", "params": params})
 
     def event_frame(self, event: Event) -> bytes:
@@ -209,9 +207,5 @@ def _read_notification(frame: _Frame) -> WireEvent | None:
     return None
 
 
-def _to_switches(value: int, bits: _Bits) -> dict[str, bool]:
-    return {name: True for name, bit in bits if value & bit}
-
-
-def _to_bits(switches: Mapping[str, bool], bits: _Bits) -> int:
+def _to_bits(switches: Mapping[str, bool], bits: Bits) -> int:
     return sum(bit for name, bit in bits if switches.get(name))

@@ -121,7 +121,7 @@ class ClientProtocol:
             elif isinstance(packet, Connack):
                 self._handle_connack(packet)
                 events.append(packet)
-            elif isinstance(packet, Sendack | Disconnect | Event | Pong):
+            elif isinstance(packet, (Sendack, Disconnect, Event, Pong)):
                 events.append(packet)
             # Other packets are ignored: this client never subscribes, and servers do not send the rest.
         return events
