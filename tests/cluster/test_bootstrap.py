@@ -1,5 +1,7 @@
 """Forming a cluster: one node decides, whatever is restarted or wiped meanwhile."""
 
+import itertools
+
 import msgspec
 import pytest
 
@@ -78,19 +80,53 @@ def test_node_infos_survive_encoding_and_get_the_authenticated_node_id() -> None
     assert read_node_info(2, carried) == msgspec.structs.replace(sent, node=2)
 
 
-def test_a_node_with_another_slot_count_does_not_take_part_in_the_formation() -> None:
-    bootstrap = Bootstrap(1, 11, 16, WANTED)
-    bootstrap.handle_node_info(2, blank(12))
-    bootstrap.handle_node_info(3, NodeInfo(13, 64, join=True))
-    assert bootstrap.missing_nodes == [3]
-    assert bootstrap.find_formation(77) is None
+# -- slot counts
 
 
-def test_a_directory_that_does_not_fit_the_cluster_is_refused_with_advice() -> None:
+def founder(disk: int, slots: int | None) -> NodeInfo:
+    """An empty node with a configured slot count, or without one. The latter announces a number that doesn't count."""
+    return NodeInfo(disk, slots or 7, join=True, adopts_slots=slots is None)
+
+
+@pytest.mark.parametrize("configured", list(itertools.product([None, 1, 64], repeat=3)), ids=str)
+def test_founders_take_the_slot_count_that_any_of_them_specifies_and_wait_if_they_disagree(
+    configured: tuple[int | None, ...],
+) -> None:
+    bootstrap = Bootstrap(1, 11, configured[0], WANTED)
+    bootstrap.handle_node_info(2, founder(12, configured[1]))
+    bootstrap.handle_node_info(3, founder(13, configured[2]))
+    specified = {node: slots for node, slots in enumerate(configured, 1) if slots}
+    if len(set(specified.values())) > 1:
+        assert (bootstrap.find_formation(77), bootstrap.slot_conflict) == (None, specified)
+    else:
+        assert (bootstrap.find_formation(77), bootstrap.slot_count) == (FORMED, max(specified.values(), default=1))
+
+
+def test_a_founders_slot_count_is_forgotten_when_it_restarts_without_one() -> None:
+    bootstrap = Bootstrap(1, 11, None, WANTED)
+    bootstrap.handle_node_info(2, founder(12, 4))
+    bootstrap.handle_node_info(3, founder(13, 64))
+    bootstrap.handle_disconnect(2)
+    assert (bootstrap.slot_conflict, bootstrap.slot_count) == ({}, 64)
+    bootstrap.handle_node_info(3, founder(13, None))
+    assert bootstrap.slot_count == 1
+
+
+@pytest.mark.parametrize("expected_nodes", [WANTED, frozenset()], ids=["initNodes", "seed"])
+def test_an_empty_node_adopts_the_slot_count_of_its_cluster(expected_nodes: frozenset[int]) -> None:
+    bootstrap = Bootstrap(1, 99, None, expected_nodes)
+    bootstrap.handle_node_info(3, founder(13, 4))
+    bootstrap.handle_node_info(2, formed(12))
+    assert (bootstrap.find_formation(78), bootstrap.slot_count) == (FORMED, 16)
+
+
+def test_a_configured_slot_count_that_differs_from_the_clusters_is_refused_with_advice() -> None:
     bootstrap = Bootstrap(4, 14, 16, frozenset())
     bootstrap.handle_node_info(1, NodeInfo(11, 64, 77, FORMED.members))
-    with pytest.raises(DataError, match=r"64 slots.*created with 16.*wukong.slotCount 64"):
+    with pytest.raises(DataError, match=r"node 1 has 64 slots.*specifies 16.*remove the settings wukong.slotCount"):
         bootstrap.find_formation(1)
+    bootstrap.handle_node_info(1, formed(11))
+    assert bootstrap.find_formation(1) == FORMED
 
 
 # -- trusted nodes
@@ -119,10 +155,10 @@ def test_nothing_is_founded_while_any_founder_listens() -> None:
 
 
 def test_a_single_node_joins_a_cluster_that_dials_it_when_it_has_listened() -> None:
-    bootstrap = Bootstrap(1, 11, 16, frozenset([1]))
+    bootstrap = Bootstrap(1, 11, None, frozenset([1]))
     bootstrap.handle_node_info(7, DIALER, named=False)
     assert bootstrap.find_formation(78, has_listened=False) is None
-    assert bootstrap.find_formation(78) == FOREIGN
+    assert (bootstrap.find_formation(78), bootstrap.slot_count) == (FOREIGN, 16)
 
 
 @pytest.mark.parametrize("has_listened", [False, True])
@@ -148,23 +184,12 @@ def test_a_formation_with_this_nodes_disk_is_accepted_from_any_node() -> None:
     assert bootstrap.find_formation(78) == FORMED
 
 
-def test_an_unconfigured_node_with_another_slot_count_does_not_stop_the_start(caplog: pytest.LogCaptureFixture) -> None:
-    bootstrap = Bootstrap(1, 11, 16, WANTED)
+@pytest.mark.parametrize("slots", [None, 16])
+def test_the_slot_count_of_an_unconfigured_node_is_ignored(slots: int | None) -> None:
+    bootstrap = Bootstrap(1, 11, slots, WANTED)
     bootstrap.handle_node_info(7, NodeInfo(70, 64, 666, FOREIGN.members), named=False)
     bootstrap.handle_node_info(8, NodeInfo(80, 64), named=False)
-    assert bootstrap.find_formation(77) is None
-    assert "slots" not in caplog.text
-
-
-def test_another_slot_count_is_logged_once_and_forgotten_when_it_is_corrected(
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    bootstrap = Bootstrap(4, 14, 16, frozenset())
-    for _ in range(3):
-        bootstrap.handle_node_info(1, NodeInfo(11, 64, 77, FORMED.members))
-    assert len(caplog.records) == 1
-    bootstrap.handle_node_info(1, formed(11))
-    assert bootstrap.find_formation(1) == FORMED
+    assert (bootstrap.find_formation(77), bootstrap.slot_conflict, bootstrap.slot_count) == (None, {}, slots or 1)
 
 
 @pytest.mark.parametrize(
@@ -172,6 +197,7 @@ def test_another_slot_count_is_logged_once_and_forgotten_when_it_is_corrected(
     [
         {"disk": 1 << 63},
         {"cluster": -1},
+        {"slots": 0},
         {"slots": 1_025},
         {"addr": "nowhere"},
         {"addr": "h:0"},

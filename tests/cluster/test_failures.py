@@ -35,7 +35,7 @@ BEFORE = """
 from msgspec.structs import replace
 from wukong.raft.config import RaftConfig
 real = RaftConfig.of
-RaftConfig.of = lambda config: replace(real(config), pinned_bytes=32 << 20)
+RaftConfig.of = lambda *arguments: replace(real(*arguments), pinned_bytes=32 << 20)
 """
 # Upper limit that reveals a hang. Benchmarks measure the speed.
 WITHIN_S = 60.0

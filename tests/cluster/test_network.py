@@ -23,6 +23,7 @@ from wukong.util.clock import SystemClock
 from wukong.util.tasks import cancel_and_wait
 
 FORMED = Formation(77, ((1, 11), (2, 12), (3, 13)))
+EMPTY_DIRECTORY = SimpleNamespace(disk=1, starts=1, formation=None, slot_count=1, adopts_slot_count=True)
 
 
 async def test_an_ipv6_address_is_announced_in_brackets() -> None:
@@ -36,7 +37,7 @@ async def test_an_ipv6_address_is_announced_in_brackets() -> None:
         "WK_EXTERNAL_IP": "fd00::7",
     }
     config, _ = load_config(None, environ, local_defaults=True)
-    network = Network(config, cast("Any", SimpleNamespace(disk=1, starts=1, formation=None)), SystemClock())
+    network = Network(config, cast("Any", EMPTY_DIRECTORY), SystemClock())
     try:
         await network.start()
         assert network.peer_directory._addresses == {2: f"[::1]:{port}"}
@@ -47,7 +48,7 @@ async def test_an_ipv6_address_is_announced_in_brackets() -> None:
 
 async def test_a_node_on_loopback_is_announced_there(tmp_path: Path) -> None:
     config = load_config(None, {"WK_CLUSTER_ADDR": "tcp://127.0.0.1:0", "HOME": str(tmp_path)}, local_defaults=False)[0]
-    network = Network(config, cast("Any", SimpleNamespace(disk=1, starts=1, formation=None)), SystemClock())
+    network = Network(config, cast("Any", EMPTY_DIRECTORY), SystemClock())
     try:
         await network.start()
         assert network.peer_directory.own_info.addr.startswith("127.0.0.1:")

@@ -87,15 +87,15 @@ SETTINGS: dict[str, tuple[str, str, object, object]] = {
 
 
 def test_every_cluster_setting_has_its_name_in_the_configuration_file() -> None:
-    assert set(cluster_settings(Config())) - set(CLUSTER_SETTING_PATHS) == {"system_uid", "cmd_suffix"}
+    assert set(cluster_settings(Config(), 16)) - set(CLUSTER_SETTING_PATHS) == {"system_uid", "cmd_suffix"}
     paths = {path for text in CLUSTER_SETTING_PATHS.values() for path in text.split(" or ")}
     assert paths <= {key.path for key in config_keys()}
 
 
 def test_cluster_settings_follow_the_configuration() -> None:
-    assert cluster_settings(without_file()) == {name: default for name, (_, _, default, _) in SETTINGS.items()}
+    assert cluster_settings(without_file(), 16) == {name: default for name, (_, _, default, _) in SETTINGS.items()}
     environ = {f"WK_{variable}": text for variable, text, _, _ in SETTINGS.values() if variable}
-    assert cluster_settings(without_file(**environ)) == {name: value for name, (*_, value) in SETTINGS.items()}
+    assert cluster_settings(without_file(**environ), 16) == {name: value for name, (*_, value) in SETTINGS.items()}
 
 
 def test_external_addresses_follow_the_bound_ports() -> None:

@@ -29,11 +29,11 @@ def test_the_defaults_fit_the_memory(
     assert ([size / MIB for size in sizes], warnings) == (expected_mib, [])
 
 
-@pytest.mark.parametrize("slot_count", [16, 1024])
+@pytest.mark.parametrize("slot_count", [1, 16, 1024])
 def test_the_log_for_other_nodes_fits_the_memory(monkeypatch: pytest.MonkeyPatch, slot_count: int) -> None:
     limit_memory(monkeypatch, 256 * MIB)
-    config, _ = load(f"wukong: {{slotCount: {slot_count}}}")
-    raft = RaftConfig.of(config)
+    config, _ = load("")
+    raft = RaftConfig.of(config, slot_count)
     assert (slot_count * raft.retain_bytes // MIB, raft.pinned_bytes // MIB) == (4, 19)
     # A start reads a whole segment into memory.
     assert config.wukong.wal_segment_bytes == 4 * MIB

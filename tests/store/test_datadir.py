@@ -4,6 +4,7 @@ import errno
 import json
 import os
 import stat
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -63,14 +64,48 @@ def test_a_second_process_is_refused_with_the_pid_of_the_first(tmp_path: Path) -
     DataDir(tmp_path, node_id=1, slot_count=16).close()
 
 
-@pytest.mark.parametrize(("node", "slots", "words"), [(2, 16, "belongs to node 1"), (1, 64, "created with 16 slots")])
+@pytest.mark.parametrize(
+    ("node", "slots", "words"), [(2, 16, "belongs to node 1"), (1, 64, "has 16 slots.*remove the")]
+)
 def test_a_directory_of_another_node_or_slot_count_is_refused(
     tmp_path: Path, node: int, slots: int, words: str
 ) -> None:
-    DataDir(tmp_path, node_id=1, slot_count=16).close()
+    with closing(DataDir(tmp_path, node_id=1, slot_count=16)) as directory:
+        directory.set_formation(Formation(7, ((1, directory.disk),)))
     with pytest.raises(DataError, match=words):
         DataDir(tmp_path, node_id=node, slot_count=slots)
     DataDir(tmp_path, node_id=1, slot_count=16).close()
+
+
+def test_an_empty_directory_has_the_slot_count_of_its_last_start(tmp_path: Path) -> None:
+    for configured, expected in ((None, 1), (16, 16), (4, 4), (None, 1)):
+        with closing(DataDir(tmp_path, node_id=1, slot_count=configured)) as directory:
+            assert (directory.slot_count, directory.adopts_slot_count) == (expected, configured is None)
+            assert json.loads((tmp_path / "node.json").read_text())["slot_count"] == expected
+
+
+@pytest.mark.parametrize("content", ["formation", "store", "log"])
+def test_a_directory_with_a_cluster_or_data_keeps_its_slot_count(tmp_path: Path, content: str) -> None:
+    with closing(DataDir(tmp_path, node_id=1, slot_count=None)) as directory:
+        directory.set_slot_count(16)
+        if content == "formation":
+            directory.set_formation(Formation(7, ((1, directory.disk),)))
+        elif content == "store":
+            directory.store.mkdir()
+        else:
+            (directory.wal / "000000000001.wal").touch()
+    with closing(DataDir(tmp_path, node_id=1, slot_count=None)) as again:
+        assert (again.slot_count, again.adopts_slot_count) == (16, False)
+
+
+@pytest.mark.parametrize("damage", ['"slot_count": 0', '"slot_count": 1025', '"slot_count": null', '"s": 16', ""])
+def test_a_damaged_slot_count_is_refused_instead_of_replaced_by_the_default(tmp_path: Path, damage: str) -> None:
+    write_first_info(tmp_path, log_format=1, node_id=1, slot_count=16, disk=7, formation=Formation(7, ((1, 7),)))
+    file = tmp_path / "node.json"
+    file.write_text(damaged := file.read_text().replace('"slot_count": 16', damage))
+    with pytest.raises(DataError, match=r"node\.json cannot be read"):
+        DataDir(tmp_path, node_id=1, slot_count=None)
+    assert file.read_text() == damaged
 
 
 def test_data_without_node_json_is_refused(tmp_path: Path) -> None:

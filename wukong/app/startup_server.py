@@ -48,7 +48,7 @@ class StartupServer:
 
     def __init__(self, config: Config, network: Network, clock: Clock) -> None:
         self.status: Callable[[], Awaitable[bytes]] = self._status
-        self.count_leaderless_slots: Callable[[], int] = lambda: config.wukong.slot_count
+        self.count_leaderless_slots: Callable[[], int] = lambda: network.peer_directory.own_info.slots
         self._config = config
         self._network = network
         self._clock = clock

@@ -55,6 +55,7 @@ class Worker:
         self._core_heard_at = math.inf
         self._config: Config
         self._operator_token = ""
+        self._slot_count: int
         self._status: messages.Status
         self._certificate: messages.Certificate | None = None
         self._store: RocksStore | None = None
@@ -115,7 +116,7 @@ class Worker:
         store = self._store = RocksStore(
             config.data_dir / STORE_FOLDER, block_cache_bytes=limits.store_cache_per_process, secondary_path=home
         )
-        self._follower = Follower(store, limits.slot_count, self.parent.send, lambda: self._build(number, start, store))
+        self._follower = Follower(store, self._slot_count, self.parent.send, lambda: self._build(number, start, store))
         self.parent.send(messages.StoreOpened())
 
     def _build(self, number: int, start: messages.Start, store: RocksStore) -> Node:
@@ -125,6 +126,7 @@ class Worker:
             config,
             clock=self._clock,
             origin=origin_of(config.cluster.node_id, number),
+            slot_count=self._slot_count,
             pre_send_hooks=self._hooks,
             logins=logins,
             rpc=self._rpc,
@@ -164,6 +166,7 @@ class Worker:
 
     def _configure(self, message: messages.Configure) -> None:
         self._config, self._operator_token = share_of_worker(pickle.loads(message.config)), message.operator_token
+        self._slot_count = message.slot_count
         if self._services is not None:
             self._services.apply_config(self._config, self._operator_token)
 

@@ -80,11 +80,12 @@ class FilesConfig:
 class WukongConfig:
     """Configuration section `wukong`: limits and features that WuKongIM does not have."""
 
-    slot_count: int = declare_key(
-        "slotCount", values.number(1, limits.MAX_SLOT_COUNT), limits.DEFAULT_SLOT_COUNT, fallback="cluster.slotCount"
+    slot_count: int | None = declare_key(
+        "slotCount", values.number(1, limits.MAX_SLOT_COUNT), None, fallback="cluster.slotCount", derived=True
     )
-    """Number of slots. Channels and users are distributed over the slots, and each slot has its own log. You can't
-    change the number after the data directory is created. `cluster.slotCount` has the same effect."""
+    """[Number of slots](performance.md#how-many-slots) of a new cluster or single server. The default is 1, and you
+    can't change the number later. Without this setting, a node uses the number of its data, or of the cluster that it
+    joins. `cluster.slotCount` has the same effect."""
     fsync: bool = declare_key("fsync", values.strict_bool, True)
     """Acknowledge a change only after it has been flushed to disk. Disable this only for tests, because a power failure
     could lose acknowledged messages."""
@@ -208,9 +209,9 @@ class WukongConfig:
     snapshot_bytes_per_second: int = declare_key("snapshotBytesPerSecond", values.size(64 * KIB, GIB), 32 * MIB)
     """Maximum rate at which a node sends data to other nodes, to backups and to `wukong cluster copy-data`, per second.
     Unless you set it, backups and `copy-data` get 100 MiB."""
-    log_retained_bytes: int = declare_key("logRetainedBytes", values.size(KIB, GIB), limits.DEFAULT_LOG_RETAINED_BYTES)
+    log_retained_bytes: int | None = declare_key("logRetainedBytes", values.size(KIB, GIB), None, derived=True)
     """How much of each slot's log is kept in memory so that an unreachable node can catch up later. The default is
-    smaller if there are more than 16 slots."""
+    64 MiB divided by the number of slots."""
     log_trim_bytes: int = declare_key("logTrimBytes", values.size(MIB, 4 * GIB), limits.DEFAULT_LOG_TRIM_BYTES)
     """Move old log entries from memory to the archive each time the log has grown by this amount. On disk, the
     write-ahead log uses about this amount plus twice `wukong.walSegmentBytes`."""

@@ -47,7 +47,7 @@ def test_back_up_list_verify_and_restore(on_node: RunWukong, node: ServerProcess
     restored = on_node("restore", backups, *targets)
     assert restored.exit_code == 0, restored.stderr
     assert "nodes 1, 2" in restored.stdout
-    assert "wukong.slotCount 16" in restored.stdout
+    assert "Start with dataDir and cluster.nodeId as above." in restored.stdout
     again = on_node("restore", backups, *targets, "--json")
     assert again.exit_code == 1
     assert "not empty" in json.loads(again.stdout)["error"]

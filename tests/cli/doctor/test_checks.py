@@ -95,7 +95,7 @@ def test_identity_of_the_data_directory(tmp_path: Path) -> None:
     assert levels(datadir.check_data(config(tmp_path), 0)[1]) == [OK]
     write_node(tmp_path)
     identity, results = datadir.check_data(config(tmp_path), 0)
-    assert (identity, levels(results), results[-1].text) == ((5, 6, ()), [OK, OK], "no log yet")
+    assert (identity, levels(results), results[-1].text) == ((5, 6, (), 16), [OK, OK], "no log yet")
     assert levels(datadir.check_data(config(tmp_path), 4711)[1]) == [OK, NOTE]
     write_node(tmp_path, node_id=3)
     (result,) = datadir.check_data(config(tmp_path), 0)[1]

@@ -70,6 +70,12 @@ async def send(node: NodeProcess, *payloads: bytes) -> None:
             await api.send("ann", "room", payload)
 
 
+async def read_seqs(node: NodeProcess) -> list[int]:
+    """Return the seqs of the messages in the group "room"."""
+    async with open_api(node.http_url) as api:
+        return [each["message_seq"] for each in await api.history("ann", "room")]
+
+
 def node_json(node: NodeProcess) -> dict[str, Any]:
     fields: dict[str, Any] = json.loads((node.data_dir / "node.json").read_text())
     return fields

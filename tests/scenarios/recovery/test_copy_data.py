@@ -216,7 +216,9 @@ async def test_each_refusal_says_what_to_do_and_changes_nothing(nodes: Nodes, tm
 
     peer = await nodes.start()
     await check_refusal(nodes.make(1), "Give the new node its own id")
-    await check_refusal(nodes.make(2, wukong={"slotCount": 3}), "Set wukong.slotCount to 2")
+    await check_refusal(
+        nodes.make(2, wukong={"slotCount": 3}), "the cluster has 2 slots, but the configuration specifies 3"
+    )
     await check_refusal(nodes.make(2), "Enlarge that disk", SMALL_DISK)
     other_version = changed("wukong.cli.cluster.data_download.__version__", "0.0.1")
     await check_refusal(nodes.make(2), "Install the same version", other_version)

@@ -97,7 +97,7 @@ def restore_nodes(
             write(point, Target(node, directory), formation, on_progress, fill)
         created.append({"node": node, "data_dir": str(directory), "disk": f"{dict(formation.members)[node]:x}"})
     value |= {"cluster": f"{cluster:x}", "nodes": created, "files": store.to_json()}
-    lines = [_describe_cluster(point, cluster, members, created), *store.describe(), ""]
+    lines = [_describe_cluster(cluster, members, created), *store.describe(), ""]
     lines.append(
         "If this is a rehearsal, delete the restored directories when you are done, because they contain your users' "
         f"messages. Do not back up the rehearsal into {lineage.directory} or into your restic repository."
@@ -119,11 +119,11 @@ def _check_cluster_id(lineage: Lineage, cluster: int, point: RestorePoint) -> No
             )
 
 
-def _describe_cluster(point: RestorePoint, cluster: int, members: list[int], created: list[dict[str, Any]]) -> str:
+def _describe_cluster(cluster: int, members: list[int], created: list[dict[str, Any]]) -> str:
     lines = ["", *(f"Restored node {each['node']}: {each['data_dir']}" for each in created)]
     lines += [
         f"The new cluster is {cluster:x}, of node{'s' * (len(members) > 1)} {', '.join(map(str, members))}.",
-        f"Start with dataDir and cluster.nodeId as above and wukong.slotCount {len(point.sources)}"
+        "Start with dataDir and cluster.nodeId as above"
         + (", and with all nodes in initNodes." if len(members) > 1 else "."),
     ]
     return "\n".join(lines)

@@ -23,6 +23,7 @@ from wukong.client.errors import ApiRefused
 from wukong.config import Config
 from wukong.errors import DataError, ProtocolError
 from wukong.search.index_files import is_index_intact
+from wukong.store.datadir import check_slot_count
 from wukong.store.disk_usage import read_disk_usage
 from wukong.store.own_files import SEARCH_FOLDER
 from wukong.util import paths
@@ -85,11 +86,7 @@ def _check_fit(start: CopyStart, config: Config) -> None:
             f"the configuration has cluster.nodeId {backup.node}, which is the id of the node at --api. Give the new "
             "node its own id"
         )
-    if len(backup.slots) != config.wukong.slot_count:
-        raise DataError(
-            f"the cluster has {len(backup.slots)} slots, but the configuration specifies {config.wukong.slot_count}. "
-            f"Set wukong.slotCount to {len(backup.slots)}"
-        )
+    check_slot_count(config.wukong.slot_count, len(backup.slots), "the cluster")
     if not all(map(data_copy.is_copied_name, start.files)):
         raise ProtocolError(f"node {backup.node} has offered a file that does not belong in a data directory")
     usage, size_bytes = read_disk_usage(directory), sum(start.files.values())

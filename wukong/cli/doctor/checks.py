@@ -106,7 +106,7 @@ async def run_checks(
         for node, (host, port) in addresses.items():
             if (info := peer_reports[node].info) is not None and f"{info.disk:x}" in explained_disks:
                 continue
-            name, slots = f"node {node} at {host}:{port}", config.wukong.slot_count
+            name, slots = f"node {node} at {host}:{port}", identity.slot_count or config.wukong.slot_count
             results.append(
                 peers.evaluate_peer(
                     name, peer_reports[node], cluster=identity.cluster, slots=slots, founders=identity.founders

@@ -45,6 +45,8 @@ class Identity(NamedTuple):
     cluster: int = 0
     founders: tuple[tuple[int, int], ...] = ()
     """(node, disk) pairs with which the cluster was formed or restored."""
+    slot_count: int | None = None
+    """None until the node has joined a cluster."""
 
 
 def check_parents(directory: Path) -> list[CheckResult]:
@@ -138,14 +140,16 @@ def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
 
     `pid` is 0 if the server is stopped.
     """
-    directory, node, slots = config.data_dir, config.cluster.node_id, config.wukong.slot_count
+    directory, node = config.data_dir, config.cluster.node_id
     wal, identity, results = directory / "wal", Identity(), list[CheckResult]()
     try:
         check_second_cluster(directory)
-        node_info = read_own_info(directory, node_id=node, slot_count=slots)
+        node_info = read_own_info(directory, node_id=node, slot_count=config.wukong.slot_count)
         if node_info is None:
             return identity, [CheckResult(DATA, OK, "no data yet")]
         identity = Identity(node_info.disk, *(node_info.formation or Formation(0, ())))
+        if not node_info.is_empty:
+            identity = identity._replace(slot_count=node_info.slot_count)
         results = [CheckResult(DATA, OK, f"data of node {node}, disk {identity.disk:x}")]
         if pid:
             owner = f"process {pid}" if pid > 0 else "another process"
@@ -156,7 +160,7 @@ def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
         results = _check_database(directory / "store") or results
         if not paths.list_dir(wal, "*.wal"):
             return identity, [*results, CheckResult(LOG, OK, "no log yet")]
-        log = Wal.inspect(wal, node_id=node, group_count=slots)
+        log = Wal.inspect(wal, node_id=node, group_count=node_info.slot_count)
     except DataError as error:
         if not results:
             return identity, [CheckResult(DATA, ERROR, str(error), _FIX_FIRST)]

@@ -33,5 +33,5 @@ async def check_front(config: Config, token: str) -> list[CheckResult]:
     secrets = secrets_of_front(config.cluster.secrets)
     for seed in config.cluster.seeds:
         peer_report = await query_peer(config.cluster.node_id, seed.node_id, seed.host, seed.port, secrets, FRONT)
-        results.append(peers.evaluate_peer(f"node {seed.node_id} at {seed.address}", peer_report, cluster=0, slots=0))
+        results.append(peers.evaluate_peer(f"node {seed.node_id} at {seed.address}", peer_report, cluster=0))
     return results

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from wukong.api.monitoring.backend_checks import describe_error
+from wukong.cli.common.output import format_count
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, CheckResult
 from wukong.cluster.links.handshake import (
     RefusalReason,
@@ -16,11 +17,12 @@ CHECK: Final = "peers"
 
 
 def evaluate_peer(
-    name: str, report: PeerReport, *, cluster: int, slots: int, founders: tuple[tuple[int, int], ...] = ()
+    name: str, report: PeerReport, *, cluster: int, slots: int | None = None, founders: tuple[tuple[int, int], ...] = ()
 ) -> CheckResult:
     """Turn the test connection to another node into a check result: unreachable, wrong secret, other cluster, or ok.
 
-    `cluster` is the id of this node's cluster (0: none), `founders` its first voters, and `slots` the configured count.
+    `cluster` is the id of this node's cluster (0: none), and `founders` are its first voters. `slots` is the number
+    that this node's data or configuration requires, if any.
     """
     info = report.info
     if report.connect_error:
@@ -46,9 +48,9 @@ def evaluate_peer(
         advice = "check the configured address, and the data directories of both nodes"
     elif info.is_of_other_restore(Formation(cluster, founders)):
         text, advice = f"{name} {OTHER_RESTORE}", OTHER_RESTORE_ADVICE
-    elif info.slots and info.slots != slots:
-        text = f"{name} has {info.slots} slots, but this configuration specifies {slots}"
-        advice = "set the same wukong.slotCount on every node"
+    elif info.disk and slots not in (None, info.slots) and (info.cluster or not info.adopts_slots):
+        text = f"{name} has {format_count(info.slots, 'slot')}, but this node has {slots}"
+        advice = "remove wukong.slotCount and cluster.slotCount from the configuration of the node that is new"
     else:
         return CheckResult(CHECK, OK, f"{name} is reachable and has the same secret")
     return CheckResult(CHECK, ERROR, text, advice)

@@ -152,11 +152,7 @@ class DataRestore:
             raise Refusal(f"the backups are those of a cluster of {node_count} nodes")
         if (files := point.backup.manifest.files) and files.store == "bucket":
             raise Refusal("the uploaded files are in a bucket")
-        if len(point.sources) != self._config.wukong.slot_count:
-            raise ValueError(
-                f"the backups have {len(point.sources)} slots; pass --config with a file that sets wukong.slotCount to "
-                "that number"
-            )
+        datadir.check_slot_count(self._config.wukong.slot_count, len(point.sources), "the backup")
         return lineage, point
 
     def _open_store(self, lineage: Lineage, point: RestorePoint, attempt: _Attempt) -> NewStore:

@@ -78,6 +78,7 @@ class Server:
             config,
             clock=clock,
             origin=config.cluster.node_id,
+            slot_count=config.wukong.slot_count,
             pre_send_hooks=hooks,
             logins=None,
             rpc=WorkerRpc(),
