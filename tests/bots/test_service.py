@@ -535,7 +535,7 @@ async def test_the_last_of_quick_leadership_changes_counts(caplog: pytest.LogCap
 
 
 async def test_over_the_limit_the_oldest_questions_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "SLOT_QUEUE_LIMIT_BYTES", 2_000)
+    monkeypatch.setattr(service, "SLOT_QUEUE_LIMIT_BYTES", 500)
     async with bot_environment(program := FakeProgram(echo)) as env:
         await program.leave()
         for number in range(100):
@@ -544,7 +544,7 @@ async def test_over_the_limit_the_oldest_questions_are_dropped(monkeypatch: pyte
 
 
 async def test_the_stored_queue_is_limited_while_the_one_in_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "SLOT_QUEUE_LIMIT_BYTES", 2_000)
+    monkeypatch.setattr(service, "SLOT_QUEUE_LIMIT_BYTES", 500)
     monkeypatch.setattr(service, "WAITING_LIMIT_COUNT", 5)
     async with bot_environment(program := FakeProgram(echo)) as env:
         await program.leave()

@@ -32,7 +32,7 @@ def test_back_up_list_verify_and_restore(on_node: RunWukong, node: ServerProcess
     created = on_node("backup", backups, "--incremental")
     assert "This is a full backup, because" in created.stdout
     assert created.exit_code == 0, created.stderr
-    assert "16 slots" in created.stdout
+    assert "full, 1 slot," in created.stdout
     increment = on_node("backup", "--incremental", backups, "--json")
     assert json.loads(increment.stdout)["slots_in_full"] == 0
     listed = on_node("backup", "list", backups).stdout.splitlines()
@@ -47,7 +47,7 @@ def test_back_up_list_verify_and_restore(on_node: RunWukong, node: ServerProcess
     restored = on_node("restore", backups, *targets)
     assert restored.exit_code == 0, restored.stderr
     assert "nodes 1, 2" in restored.stdout
-    assert "Start with dataDir and cluster.nodeId as above." in restored.stdout
+    assert "Start with dataDir and cluster.nodeId as above, and with all nodes in initNodes." in restored.stdout
     again = on_node("restore", backups, *targets, "--json")
     assert again.exit_code == 1
     assert "not empty" in json.loads(again.stdout)["error"]
@@ -165,7 +165,7 @@ def test_the_entries_in_a_full_backup_are_verified_until_the_previous_one_is_pru
     backups = tmp_path / "backups"
     for _ in range(2):
         assert on_node("backup", backups).exit_code == 0
-    (log,) = backups.glob("*/slot-003.log")
+    (log,) = backups.glob("*/slot-000.log")
     log.write_bytes(log.read_bytes()[:-1])
     assert f"{log}: byte" in on_node("backup", "verify", backups).stdout
     assert on_node("backup", "prune", backups, "--keep", 1).exit_code == 0

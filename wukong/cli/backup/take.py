@@ -139,6 +139,7 @@ def warn_of_other_histories(directory: Path) -> int:
 def _summarize(backup: Backup, took_s: float) -> tuple[dict[str, Any], str]:
     manifest = backup.manifest
     return backup_json(backup) | {"seconds": round(took_s, 3)}, (
-        f"{backup.path}: {'incremental' if manifest.base else 'full'}, {len(manifest.slots)} slots, {manifest.pairs:,} "
-        f"rows and entries, {decimal(manifest.bytes)} in {decimal(manifest.size_bytes)}, {took_s:.1f} s"
+        f"{backup.path}: {'incremental' if manifest.base else 'full'}, {format_count(len(manifest.slots), 'slot')}, "
+        f"{manifest.pairs:,} rows and entries, {decimal(manifest.bytes)} in {decimal(manifest.size_bytes)}, "
+        f"{took_s:.1f} s"
     )
