@@ -3,7 +3,7 @@
 import pytest
 
 from tests.support.stack import Stack
-from wukong.channel.commands import PutChannel, RemoveMembers
+from wukong.channel.commands import PutChannel, RemoveMembers, SendMessage
 from wukong.channel.indexes.chat_lists import ChatListIndex
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
@@ -27,25 +27,64 @@ def listed(stack: Stack, start: Chat = (0, b"")) -> list[Chat]:
     return [chat for batch in batches for chat in batch]
 
 
-@pytest.mark.parametrize("indexed_count", [len(GROUPS), len(GROUPS) - 1])
+@pytest.mark.parametrize(
+    ("at_once_count", "indexed_bytes", "is_indexed"), [(len(GROUPS), 0, True), (3, 1_000, True), (3, 20, False)]
+)
 async def test_a_list_is_the_same_with_and_without_the_index(
-    indexed_count: int, monkeypatch: pytest.MonkeyPatch
+    at_once_count: int, indexed_bytes: int, is_indexed: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(chat_lists, "_INDEXED_CHATS", indexed_count)
+    monkeypatch.setattr(chat_lists, "_READ_AT_ONCE_CHATS", at_once_count)
+    monkeypatch.setattr(chat_lists, "_INDEXED_BYTES", indexed_bytes)
     stack = await start_with_groups()
     expected = sorted((stack.node.slot(group.id), channel_part(group)) for group in GROUPS)
-    for first, chat in enumerate(expected):
-        assert listed(stack, chat) == expected[first:]
+    for _ in range(2):
+        for first, chat in enumerate(expected):
+            assert listed(stack, chat) == expected[first:]
+        assert listed(stack) == expected
     assert stack.node.chat_lists.count("ann") == len(GROUPS)
-    assert bool(stack.node.states[0].chat_lists.entries) == (indexed_count == len(GROUPS))
+    assert stack.node.chat_lists.is_indexed("ann") == is_indexed
     await stack.execute("g0", RemoveMembers(GROUPS[0], ["ann"]))
     await stack.execute("new", PutChannel(ChannelId(2, "new"), None, ["ann"]))
     assert listed(stack) == [(state.slot, part) for state in stack.node.states for part in state.parts_of("ann")]
 
 
+async def test_a_long_list_is_not_indexed_if_it_changes_while_it_is_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(chat_lists, "_READ_AT_ONCE_CHATS", 3)
+    stack = await start_with_groups()
+    lists = stack.node.chat_lists
+    earlier, later = lists.batches("ann", limit=3), lists.batches("ann", limit=3)
+    slot, _ = next(earlier)[0]
+    await stack.execute(slot, PutChannel(ChannelId(2, "0"), None, ["ann"]))
+    next(later)
+    list(earlier)
+    assert not lists.is_indexed("ann")
+    list(later)
+    assert lists.is_indexed("ann") and len(listed(stack)) == len(GROUPS) + 1
+
+
+async def test_only_chats_with_command_messages_are_opened_again_for_them() -> None:
+    stack = await start_with_groups()
+    lists, chat = stack.node.chat_lists, stack.use_cases.slots.chat_of(GROUPS[0])
+    assert not any(lists.last_command_seqs("ann"))
+    assert lists.command_head_keys(listed(stack)) == []
+    await stack.execute(GROUPS[0].id, SendMessage(GROUPS[0], True, "ann", b"hi", "", 0))
+    for _ in range(2):
+        assert list(lists.last_command_seqs("ann")) == [{chat: 1}]
+    assert lists.command_head_keys(listed(stack)) == lists.head_keys([chat])
+
+
+def test_the_channels_without_commands_are_forgotten_at_their_limit_and_after_a_snapshot() -> None:
+    index = ChatListIndex(10_000)
+    for number in range(100):
+        index.add_without_commands([b"%d" % number * 500])
+        assert 0 < sum(map(len, index.without_commands)) <= 5_000
+    index.clear()
+    assert not index.without_commands
+
+
 @pytest.mark.parametrize("indexed_count", [0, 256])
 async def test_batches_of_long_ids_are_short(indexed_count: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chat_lists, "_INDEXED_CHATS", indexed_count)
+    monkeypatch.setattr(chat_lists, "_READ_AT_ONCE_CHATS", indexed_count)
     stack = await Stack(slot_count=1).start()
     for number in range(20):
         await stack.execute(0, PutChannel(ChannelId(2, str(number).ljust(32_000, "x")), None, ["ann"]))

@@ -52,7 +52,7 @@ async def start_with_chats(store):
     ],
 )
 async def test_a_list_reads_only_prefetched_rows(path, body, kinds, indexed_count, monkeypatch):
-    monkeypatch.setattr(chat_lists, "_INDEXED_CHATS", indexed_count)
+    monkeypatch.setattr(chat_lists, "_READ_AT_ONCE_CHATS", indexed_count)
     store = ColdStore()
     async with Api(await start_with_chats(store)) as api:
         store.cool()

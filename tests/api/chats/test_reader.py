@@ -61,7 +61,7 @@ async def test_with_api_version_3_every_checked_route_refuses_a_stranger_or_give
 UNCHECKED_READS = {
     *("stored_message", "undeleted_message", "messages_between", "messages_up_to_size"),
     *("message_by_id", "message_by_client_number", "read_conversation", "read_listed_messages"),
-    *("view_of", "access_of", "ChatView"),
+    *("view_of", "access_of", "ChatView", "ChatViews"),
 }
 UNCHECKED_METHODS = {"local_message", "local_messages", "read_messages", "last_message"}
 

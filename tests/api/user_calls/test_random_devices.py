@@ -57,7 +57,7 @@ async def test_old_and_new_devices_agree(list_limit_count: int, monkeypatch: pyt
     for module, name in ((changes, "MESSAGES"), (changes, "REACTIONS")):
         monkeypatch.setattr(module, f"{name}_LIMIT_COUNT", 2)
     monkeypatch.setattr(chat_list, "CHATS_LIMIT_COUNT", min(list_limit_count - 1, 5))
-    monkeypatch.setattr(chat_lists, "_INDEXED_CHATS", min(list_limit_count // 2, 100))
+    monkeypatch.setattr(chat_lists, "_READ_AT_ONCE_CHATS", min(list_limit_count // 2, 100))
     async with Api(await Stack(slot_count=2, conversation_max_count=list_limit_count).start()) as api:
         life = LifeWithRestores(api, random.Random(random.random()))
         await life.start()

@@ -4,6 +4,7 @@ The positions of each response are stored in the user's slot, so the client can 
 acknowledgement covers exactly the messages of the last response.
 """
 
+from bisect import bisect_left
 from itertools import accumulate
 
 from wukong.api.data.slots import Slots
@@ -12,7 +13,7 @@ from wukong.channel.commands import AcknowledgeCommands, AcknowledgeSync, Rememb
 from wukong.channel.messages.messages import message_size_bytes
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.rows import decode_head, decode_user
+from wukong.channel.schema.rows import decode_user
 from wukong.channel.users.command_messages import has_unacknowledged_sync, pending_commands
 from wukong.limits import MIB
 from wukong.util.work_queue import TimeSlice
@@ -49,11 +50,11 @@ class CommandPages:
                 break
             state = self._slots.local_slot_state(slot)
             for channel, pending in pending_commands(state, uid, limit=remaining, parts=parts):
-                sizes_before = accumulate(map(message_size_bytes, pending), initial=payload_bytes)
-                messages = [each for each, size in zip(pending, sizes_before, strict=False) if size < limit_bytes]
+                totals = list(accumulate(map(message_size_bytes, pending), initial=payload_bytes))
+                messages = pending[: bisect_left(totals, limit_bytes)]
                 found.append((channel, messages))
                 remaining -= len(messages)
-                payload_bytes += sum(map(message_size_bytes, messages))
+                payload_bytes = totals[len(messages)]
                 id_bytes += len(channel.id.encode())
                 if payload_bytes >= limit_bytes or id_bytes >= POSITIONS_LIMIT_BYTES:
                     # The positions are stored by a single log command; the next sync has the rest.
@@ -71,9 +72,7 @@ class CommandPages:
         found: dict[int, list[bytes]] = {
             slot: [] for slot in range(slots.slot_count) if slots.local_slot_state(slot).has_named_commands
         }
-        for chats in lists.batches(uid):
-            heads = zip(chats, lists.heads(chats), strict=True)
-            newest = {chat: seq for chat, head in heads if head and (seq := decode_head(head).cmd_seq)}
+        for newest in lists.last_command_seqs(uid):
             for (slot, part), row in zip(newest, lists.user_rows(list(newest), uid), strict=True):
                 if row is not None and decode_user(row).cmd_read < newest[slot, part]:
                     found.setdefault(slot, []).append(part)

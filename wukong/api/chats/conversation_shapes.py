@@ -49,9 +49,8 @@ class SyncVersions:
 
     def version_ms(self, view: ChatView, conversation: Conversation) -> int:
         """The version of a listed conversation with a message: the time of that message, or of a later change."""
-        assert view.head is not None and view.row is not None
         message_ms = conversation.messages[0].timestamp * 1000
-        changed_ms = last_change_ms(view.state, view.part, view.head, view.row, after_ms=message_ms)
+        changed_ms = last_change_ms(view, after_ms=message_ms)
         return min(max(message_ms, changed_ms), self._limit_ms)
 
 

@@ -1,7 +1,8 @@
 """Routes with which a back end fetches and acknowledges the command messages of a user."""
 
-from collections.abc import Iterator
-from typing import Annotated
+from collections.abc import Iterator, Sequence
+from itertools import batched
+from typing import Annotated, Final, cast
 
 import msgspec
 from msgspec.structs import replace
@@ -9,6 +10,7 @@ from msgspec.structs import replace
 from wukong.api.channels.channels import ChannelBody
 from wukong.api.chats.command_pages import CommandPages
 from wukong.api.data.slots import Slots, check_id
+from wukong.api.http import responses
 from wukong.api.http.body import Int, Uint64
 from wukong.api.http.fields import Required
 from wukong.api.http.request import refuse_if, require
@@ -18,6 +20,11 @@ from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, peer_of
 from wukong.channel.shapes import MessageShape, shape_message, with_sender
 from wukong.constants import PERSON
+from wukong.limits import MIB
+
+# Limits of the messages that are encoded without a pause.
+_PIECE_MESSAGES: Final = 100
+_PIECE_BYTES: Final = MIB
 
 
 class SyncBody(msgspec.Struct):
@@ -56,14 +63,20 @@ class CommandSync:
         require(body.uid, "用户uid不能为空！")
         refuse_if(body.limit < 0, "limit不能为负数！")
         commands = await self._pages.read_page(check_id(body.uid), body.limit)
-        return (self._shape(channel, message, body.uid, dialect) for message, channel in commands)
+        largest_bytes = max([len(message.payload) for message, _ in commands], default=0)
+        pieces = batched(commands, min(_PIECE_MESSAGES, 1 + _PIECE_BYTES // (1 + largest_bytes)))
+        # Each encoded piece stands for its messages.
+        return cast(Iterator[MessageShape], (self._encode(piece, body.uid, dialect) for piece in pieces))
 
-    def _shape(self, channel: ChannelId, message: Message, uid: str, dialect: Dialect) -> MessageShape:
-        shape = shape_message(channel, message, self._slots.settings, is_cmd=True)
-        if dialect.names_peer:
-            # Also without the suffix of command messages.
-            shape = replace(shape, channel_id=peer_of(channel.id, uid) if channel.type == PERSON else channel.id)
-        return with_sender(shape, message, dialect)
+    def _encode(self, commands: Sequence[tuple[Message, ChannelId]], uid: str, dialect: Dialect) -> msgspec.Raw:
+        settings, shapes = self._slots.settings, []
+        for message, channel in commands:
+            shape = shape_message(channel, message, settings, is_cmd=True)
+            if dialect.names_peer:
+                # Also without the suffix of command messages.
+                shape = replace(shape, channel_id=peer_of(channel.id, uid) if channel.type == PERSON else channel.id)
+            shapes.append(with_sender(shape, message, dialect))
+        return responses.encode_items(shapes)
 
     @post("/message/syncack", example={"uid": "bob", "last_message_seq": 1}, is_routine=True)
     async def acknowledge(self, body: SyncAckBody) -> Ok:

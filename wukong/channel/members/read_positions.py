@@ -100,7 +100,7 @@ def _skip_absences(row: UserRow) -> None:
 
 def count_unread(row: UserRow, read: int, last: int) -> int:
     """Number of a user's unread messages after seq `read` up to `last`, without those sent while no member."""
-    missed = sum(max(0, min(end, last) - max(start, read)) for start, end in row.absences)
+    missed = sum(max(0, min(end, last) - max(start, read)) for start, end in row.absences) if row.absences else 0
     return max(0, last - read) - missed
 
 

@@ -30,8 +30,8 @@ _MAX_SEQ = (1 << 63) - 1
 
 # Up to this many messages cost less when they are read by their keys than with a scan.
 _KEYED_READ = 10
-# Messages of one scan. It may ignore their size while the slot has buffered changes.
-_LARGEST_READ = 32
+# Messages of one scan, which also ends at the limit of their size.
+_LARGEST_READ = 256
 
 
 def update_first_named_command(state: State, part: bytes, uid: str, seq: int) -> None:

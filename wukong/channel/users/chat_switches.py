@@ -45,4 +45,6 @@ def requested_switches(request: msgspec.Struct) -> dict[str, Any]:
 
 def switch_fields(row: UserRow | None, value: Any) -> dict[str, Any]:
     """The fields of `with_switches` for a response: this value for each switch that the user has turned on."""
-    return {} if row is None else {name: value for name in row.switches_on if name in CHAT_SWITCHES}
+    if row is None or row.preferences is None:
+        return {}
+    return {name: value for name in row.switches_on if name in CHAT_SWITCHES}

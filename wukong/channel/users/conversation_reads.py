@@ -8,8 +8,6 @@ from wukong.channel.messages.messages import ERASED, messages_up_to_size, stored
 from wukong.channel.messages.views.chat_view import ChatView
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.rows import Head, UserRow
-from wukong.channel.state import State
 from wukong.limits import MIB
 
 # Payload bytes read at once from a conversation. The message that exceeds the limit is included.
@@ -36,11 +34,15 @@ def read_conversation(
 
     with_deleted: also the messages from before the user deleted it."""
     first_seq = max(first_seq, view.oldest_seq if with_deleted else view.undeleted_seq)
-    messages = read_listed_messages(view, first_seq, count)
+    last_seq = view.last_seq
+    # Most lists want only the last message, which the view has.
+    wants_one = min(count, last_seq + 1 - first_seq) == 1 and view.head is not None and view.visibility.left_ms is None
+    last = view.last_message if wants_one else None
+    messages = read_listed_messages(view, first_seq, count) if last is None else [last]
     if messages and messages[0].from_uid == view.uid:
-        return Conversation(view.channel, 0, messages[0].message_seq, view.last_seq, messages)
+        return Conversation(view.channel, 0, messages[0].message_seq, last_seq, messages)
     read_seq = view.read_seq
-    return Conversation(view.channel, view.count_unread(read_seq), read_seq, view.last_seq, messages)
+    return Conversation(view.channel, view.count_unread(read_seq), read_seq, last_seq, messages)
 
 
 def read_listed_messages(view: ChatView, first_seq: int, count: int, *, newest: bool = True) -> list[Message]:
@@ -63,13 +65,15 @@ def read_listed_messages(view: ChatView, first_seq: int, count: int, *, newest: 
     return messages[::-1] if newest else messages
 
 
-def last_change_ms(state: State, part: bytes, head: Head, row: UserRow, *, after_ms: int) -> int:
+def last_change_ms(view: ChatView, *, after_ms: int) -> int:
     """When a user's conversation last changed other than by a new message, or 0 if it has not since `after_ms`.
 
     That is when they read, unmarked, muted, pinned or deleted it, or when its last message changed. While messages are
     unread, the change of any message counts, because it may begin or end a mention."""
+    state, part, head, row = view.state, view.part, view.head, view.row
+    assert head is not None and row is not None
     changed_ms = read_positions.last_update_ms(row)
-    if (feed_ms := last_change(state, part)[1]) > max(changed_ms, after_ms):
+    if view.may_have_feed and (feed_ms := last_change(state, part)[1]) > max(changed_ms, after_ms):
         if row.until_seq < 0 and row.read_seq < head.last_seq:
             return feed_ms
         message = stored_message(state, part, False, read_positions.last_visible_seq(row, head.last_seq))

@@ -61,13 +61,14 @@ def visibility_of(
     is_cmd: bool = False,
     row: UserRow | None = None,
     head: Head | None = None,
+    part: bytes = b"",
 ) -> Visibility:
     """What a user sees of a channel. Without a uid, as for operators, there is no limit.
 
-    row, head: the user's row in the channel and the channel's head, if they have been read already."""
+    row, head, part: the user's row in the channel, the channel's head and its key part, if the caller has them."""
     if not uid:
         return Visibility()
-    part = channel_part(channel)
+    part = part or channel_part(channel)
     row = row or state.user(part, uid)
     first_seq = 1 if row is None or is_cmd else row.hidden_seq + 1
     if uid in implicit_members(channel):
