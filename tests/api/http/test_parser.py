@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import pytest
 from aiohttp import StreamReader, web
 from aiohttp.http_parser import DeflateBuffer
+from aiohttp.web_protocol import MAX_MSG_QUEUE_SIZE
 
 from tests.api.calls import listening_server
 from tests.support.waiting import until
@@ -208,6 +209,17 @@ async def test_requests_can_be_pipelined(port: int, cut: int) -> None:
     assert (await read_response(reader)).status == 200
     writer.write(second[cut:] + get("/health"))
     assert [(await read_response(reader)).status for _ in range(2)] == [200, 200]
+    writer.close()
+
+
+@pytest.mark.parametrize("padding_bytes", [0, 200_000])
+async def test_more_pipelined_requests_than_the_parser_queues_are_all_answered(port: int, padding_bytes: int) -> None:
+    """padding_bytes: a long body pauses the parser too."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    requests = [post("/message/send", SEND | {"tag_key": "x" * padding_bytes}), post("/message/send", SEND)]
+    writer.write(b"".join(requests) * MAX_MSG_QUEUE_SIZE)
+    seqs = [(await read_response(reader)).body["message_seq"] for _ in range(2 * MAX_MSG_QUEUE_SIZE)]
+    assert seqs == list(range(1, 2 * MAX_MSG_QUEUE_SIZE + 1))
     writer.close()
 
 

@@ -5,6 +5,7 @@ The error texts themselves cannot be improved, because back ends compare them.
 
 import json
 import typing
+from functools import cache
 from typing import Any
 from urllib.parse import urlencode
 
@@ -40,38 +41,40 @@ def field_types_of(kind: Any) -> dict[str, Any]:
     return typing.get_type_hints(kind, include_extras=True) if is_struct else {}
 
 
-_required_by_type: dict[type, dict[str, Required]] = {}
-
-
+@cache
 def required_fields(kind: type) -> dict[str, Required]:
     """Fields that a request of this type needs, with their descriptions."""
-    if kind not in _required_by_type:
-        field_types = field_types_of(kind)
-        required = {field.name for field in msgspec.structs.fields(kind) if field.required} if field_types else set()
-        texts = {name: description_of(hint) for name, hint in field_types.items()}
-        _required_by_type[kind] = {
-            name: text if isinstance(text, Required) else Required(text)
-            for name, text in texts.items()
-            if name in required or isinstance(text, Required)
-        }
-    return _required_by_type[kind]
+    field_types = field_types_of(kind)
+    required = {field.name for field in msgspec.structs.fields(kind) if field.required} if field_types else set()
+    texts = {name: description_of(hint) for name, hint in field_types.items()}
+    return {
+        name: text if isinstance(text, Required) else Required(text)
+        for name, text in texts.items()
+        if name in required or isinstance(text, Required)
+    }
 
 
 def missing_fields(request: Any) -> dict[str, str]:
     """Required fields that are missing or empty in a body or query, with their descriptions."""
+    kind: type = type(request)
     return {
         name: text
-        for name, text in required_fields(type(request)).items()
+        for name, text in required_fields(kind).items()
         if not _has_value(request, name) and not (text.alternative and _has_value(request, text.alternative))
     }
 
 
-def accepted_missing_fields(request: Any, *, is_strict: bool) -> dict[str, str]:
-    """Like `missing_fields` for an accepted request, without the zeros that its sender must have meant.
+def hint_for_accepted(request: Any, example: Any, *, is_strict: bool) -> str:
+    """Write a hint for the body or query of an accepted request; "" if it looks right."""
+    missing = missing_fields(request)
+    hint = describe_missing(_without_intended_zeros(missing, request, is_strict=is_strict), example) if missing else ""
+    return hint or _describe_stray_blanks(request)
+
+
+def _without_intended_zeros(missing: dict[str, str], request: Any, *, is_strict: bool) -> dict[str, str]:
+    """The missing fields of an accepted request, without the zeros that its sender must have meant.
 
     Omitting such a field would have given it another default, or caused a strict route to refuse the request."""
-    if not (missing := missing_fields(request)):
-        return missing
     fields = msgspec.structs.fields(request)
     explicit = {field.name for field in fields if (is_strict if field.required else field.default)}
     return {name: text for name, text in missing.items() if name not in explicit or getattr(request, name) != 0}
@@ -82,25 +85,32 @@ def _has_value(request: Any, name: str) -> bool:
     return bool(value.strip() if isinstance(value, str) else value)
 
 
-def describe_stray_blanks(request: Any) -> str:
+def _describe_stray_blanks(request: Any) -> str:
     """Write the hint for an accepted request with an id that starts or ends with a blank; "" without such an id."""
-    for name in _ID_FIELDS:
-        if value := getattr(request, name, ""):
-            for text in value[:_CHECKED_IDS_LIMIT_COUNT] if isinstance(value, list) else [value]:
+    kind: type = type(request)
+    for name in _id_fields_of(kind):
+        if value := getattr(request, name):
+            for text in value[:_CHECKED_IDS_LIMIT_COUNT] if isinstance(value, list) else (value,):
                 if hint := describe_stray_blank(name, text):
                     return hint
     return ""
 
 
+@cache
+def _id_fields_of(kind: type) -> list[str]:
+    return [name for name in _ID_FIELDS if hasattr(kind, name)]
+
+
 def describe_stray_blank(name: str, text: str) -> str:
     """Write the hint for one id in the field `name`; "" unless the id starts or ends with a blank."""
-    if text.strip() and (_is_blank(text[0]) or _is_blank(text[-1])):
+    # The space is the only blank that counts as printable.
+    if (" " in text or not text.isprintable()) and text.strip() and (_is_blank(text[0]) or _is_blank(text[-1])):
         return f"`{name}` starts or ends with a space or an invisible character, which makes it a different id."
     return ""
 
 
 def _is_blank(character: str) -> bool:
-    return not "!" <= character <= "~" and (character == " " or is_invisible(character))
+    return character == " " or is_invisible(character)
 
 
 def describe_missing(fields: dict[str, str], example: Any) -> str:
