@@ -8,7 +8,7 @@ import pytest
 from tests.store.conftest import Backend
 from tests.store.ending_store import Ended, EndingStore
 from tests.support.memory_store import MemoryStore
-from wukong.store.generations import META_PREFIX, Generations, slot_prefix
+from wukong.store.generations import META_PREFIX, Generations, Staged, slot_prefix
 from wukong.store.interface import Store
 from wukong.store.overlay import prefix_end
 from wukong.store.rocks import RocksStore
@@ -49,20 +49,29 @@ def test_activating_a_generation_is_permanent(backend: Backend) -> None:
     assert (rows(store, 3, 0), rows(store, 3, 1), rows(store, 4, 0)) == ([], [b"new"], [b"other"])
 
 
-def test_opening_deletes_unfinished_generations(backend: Backend) -> None:
+def test_opening_deletes_generations_that_are_neither_current_nor_staged(backend: Backend) -> None:
     store = backend.store
     generations = Generations(store)
     for slot in (2, 3, 0xFFFE):
         store.write({slot_prefix(slot, 0) + b"old": b"", slot_prefix(slot, 9) + b"stray": b""})
-    store.write({slot_prefix(2, generations.stage(2)) + b"half": b""})
+    store.write({slot_prefix(2, generations.stage(2, b"source")) + b"half": b""})
     generations.activate(3, generations.stage(3))
     store.write({slot_prefix(3, 1) + b"new": b"", META_PREFIX + b"x": b"kept"})
     store = backend.reopen()
-    Generations(store)
+    assert Generations(store).read_staged() == {2: Staged(1, b"source", b"half")}
     assert (rows(store, 3, 0), rows(store, 3, 1), rows(store, 3, 9)) == ([], [b"new"], [])
-    assert (rows(store, 2, 0), rows(store, 2, 1), rows(store, 2, 9)) == ([b"old"], [], [])
+    assert (rows(store, 2, 0), rows(store, 2, 1), rows(store, 2, 9)) == ([b"old"], [b"", b"half"], [])
     assert (rows(store, 0xFFFE, 0), rows(store, 0xFFFE, 9)) == ([b"old"], [])
     assert store.get(META_PREFIX + b"x") == b"kept"
+
+
+def test_a_generation_that_an_earlier_version_has_staged_or_deleted_is_not_continued(store: Store) -> None:
+    generations = Generations(store)
+    unmarked, deleted = (slot_prefix(slot, generations.stage(slot, b"source")) for slot in (1, 2))
+    store.write({unmarked: None, unmarked + b"half": b"", deleted + b"half": b""})
+    store.delete_range(deleted, prefix_end(deleted))
+    assert Generations(store).read_staged() == {}
+    assert store.scan(b"", META_PREFIX) == []
 
 
 def test_staging_again_deletes_the_unfinished_generation(store: Store) -> None:

@@ -169,7 +169,7 @@ class LeaderBalancer(Reconciler):
             return None
         candidates = self._candidates(slot, table)
         if self._peers.node_id in candidates and self.is_pulled(slot):
-            # Another leader would restart the copy, which may have run for hours.
+            # Another leader may lack the entries that follow the copy, which may have run for hours.
             steady_rank = own_rank._replace(is_serving=now - self._served_at < _SERVING_GAP_S)
             candidates = [node for node in candidates if ranking.rank(node) > steady_rank]
         for node in sorted(candidates, key=ranking.rank, reverse=True):

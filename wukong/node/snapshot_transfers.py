@@ -50,7 +50,7 @@ class Snapshots:
         self.sender = SnapshotSender(
             store, generations.prefix, snapshot_at, term_of, send, clock, options, catch_up.log_base, applied_index
         )
-        self.receiver = SnapshotReceiver(store, generations, send, install, applied_index, clock, options)
+        self.receiver = SnapshotReceiver(store, generations, send, install, applied_index, term_of, clock, options)
         self._is_running = False
         self.malformed_messages = 0
         """Received messages that could not be decoded."""

@@ -9,12 +9,16 @@ generation is `META_PREFIX`. This module owns these rows in it:
 
 Other first bytes are for other data about the whole store, such as that of stale_ranges.py.
 
+A staged generation has one more row, whose key is the prefix alone. It describes the source of the other rows, so that
+their transfer can continue after a restart. Because the row lies in the generation, it is deleted with that, also by
+version 0.16, which doesn't know it.
+
 Writes reach the disk in their order, so after a power loss a slot always has one complete generation: the switch is a
 single write after all rows of the new generation, and the old one is deleted only after the switch was synced.
 """
 
 import struct
-from typing import Final
+from typing import Final, NamedTuple
 
 from wukong.store.interface import Store
 from wukong.store.overlay import prefix_end
@@ -40,14 +44,24 @@ def slot_prefix(slot: int, generation: int) -> bytes:
     return _PREFIX.pack(slot, generation)
 
 
+class Staged(NamedTuple):
+    """A generation that is being received."""
+
+    generation: int
+    source: bytes
+    """As passed to `Generations.stage`."""
+    last_key: bytes
+    """The highest key of its rows, without the prefix. Empty if it has none."""
+
+
 class Generations:
     """Tracks which generation of each slot's rows is current, and switches it when a snapshot is installed.
 
     One object per open store.
 
-    Creating it deletes all rows that are not current, such as those of a snapshot that a crash interrupted. Calls for
-    one slot must not overlap, except `current` and `prefix` while `activate` runs in another thread. Generation numbers
-    are never reused, so late writes to an abandoned generation are harmless.
+    Creating it deletes all rows that are neither current nor staged. Calls for one slot must not overlap, except
+    `current` and `prefix` while `activate` runs in another thread. Generation numbers are never reused, so late writes
+    to an abandoned generation are harmless.
 
     is_read_only: another process writes the store, so nothing is deleted.
     """
@@ -60,7 +74,11 @@ class Generations:
         self._staged: dict[int, int] = {}
         self._prefixes: dict[int, bytes] = {}
         for slot, generation in () if is_read_only else self._stored_generations():
-            if generation != self.current(slot):
+            if generation == self.current(slot):
+                continue
+            if generation == self._highest.get(slot) and store.get(slot_prefix(slot, generation)) is not None:
+                self._staged[slot] = generation
+            else:
                 self._delete_rows(slot, generation)
 
     def current(self, slot: int) -> int:
@@ -75,18 +93,27 @@ class Generations:
             prefix = self._prefixes.setdefault(slot, slot_prefix(slot, self.current(slot)))
         return prefix
 
-    def stage(self, slot: int) -> int:
+    def stage(self, slot: int, source: bytes = b"") -> int:
         """Start an empty generation of a slot for the rows of an incoming snapshot, and return its number.
 
-        Deletes an unfinished one. Write its rows under `slot_prefix(slot, generation)`."""
+        Deletes an unfinished one. Write its rows under `slot_prefix(slot, generation)`, in the order of their keys."""
         generation = self._highest.get(slot, 0) + 1
-        slot_prefix(slot, generation)  # validates slot and generation before anything is written
+        prefix = slot_prefix(slot, generation)  # validates slot and generation before anything is written
         abandoned = self._staged.get(slot)
         if abandoned is not None:
             self._delete_rows(slot, abandoned)
-        self._store.write({_row(b"n", slot): _GENERATION.pack(generation)})
+        self._store.write({_row(b"n", slot): _GENERATION.pack(generation), prefix: source})
         self._staged[slot] = self._highest[slot] = generation
         return generation
+
+    def read_staged(self) -> dict[int, Staged]:
+        """The staged generations by slot. A crash loses only the last writes, so their rows have no gap."""
+        found = {}
+        for slot, generation in self._staged.items():
+            prefix = slot_prefix(slot, generation)
+            ((last_key, _),) = self._store.scan(prefix, prefix_end(prefix), limit=1, reverse=True)
+            found[slot] = Staged(generation, self._store.get(prefix) or b"", last_key.removeprefix(prefix))
+        return found
 
     def activate(self, slot: int, generation: int) -> None:
         """Make the staged rows of a complete snapshot the slot's current ones, and sync that switch to disk.
@@ -99,7 +126,7 @@ class Generations:
                 f"cannot activate generation {generation} of slot {slot}'s data, because it is not staged; call "
                 "stage() first"
             )
-        self._store.write({_row(b"g", slot): _GENERATION.pack(generation)})
+        self._store.write({_row(b"g", slot): _GENERATION.pack(generation), slot_prefix(slot, generation): None})
         self._store.flush()
         self._current[slot] = generation
         self._prefixes[slot] = slot_prefix(slot, generation)

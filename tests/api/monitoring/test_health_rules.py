@@ -290,6 +290,10 @@ NODE_CASES = {
             "entries since the copy began"
         ],
     ),
+    "a copy that does not fit": (
+        NodeMetrics(copy_lacks_bytes=3 << 30),
+        ["error node 7 can't catch up, because it needs 3.0 GiB more disk space for a copy of the data"],
+    ),
     "a purge that a backup delays": (
         NodeMetrics(purge_overdue_s=700, purge_waits_for_reader=True),
         [

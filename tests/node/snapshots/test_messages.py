@@ -44,8 +44,9 @@ def test_invalid_messages_are_refused(body: object) -> None:
 def test_a_message_with_a_missing_or_wrong_field_is_refused(message: Message) -> None:
     whole = carried(message)
     for name in whole:
-        # Version 0.6 sends no log_base.
-        assert (decode({key: value for key, value in whole.items() if key != name}) is None) == (name != "log_base")
+        # Earlier versions don't send these.
+        is_optional = name in ("log_base", "size_bytes")
+        assert (decode({key: value for key, value in whole.items() if key != name}) is None) != is_optional
         for wrong in (None, -1, 1 << 70, 1.5, "text", {"a": 1}, [[1]], [[1, 2, 3]], [[b"k", "text"]], [b"kv"]):
             if name == "crc" and type(wrong) is int:
                 continue  # a number, but never the right one

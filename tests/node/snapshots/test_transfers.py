@@ -127,7 +127,7 @@ async def test_a_broken_link_costs_one_chunk(env: Environment, stores: list[Stor
 
 
 @in_virtual_time
-async def test_a_new_leader_takes_over_during_a_transfer(env: Environment, stores: list[Store]) -> None:
+async def test_a_new_leader_takes_over_a_transfer_whose_sender_is_gone(env: Environment, stores: list[Store]) -> None:
     leader, follower = env.pair(stores, 0)
     third = env.start_node(3, stores[2])
     fill(leader, 1, 2000, tag=b"first ")
@@ -138,7 +138,8 @@ async def test_a_new_leader_takes_over_during_a_transfer(env: Environment, store
     third.trim_log()
     beats = env.send_heartbeats(leader, follower)
     await env.until(lambda: len(env.chunks()) >= 10)
-    leader.term = follower.term = 2
+    await leader.end()
+    follower.term = 2
     beats.cancel()
     env.send_heartbeats(third, follower)
     await env.until(lambda: bool(follower.installs))
@@ -147,7 +148,6 @@ async def test_a_new_leader_takes_over_during_a_transfer(env: Environment, store
     assert follower.current(1) == third.current(1)
     assert follower.generations._staged.get(1) is None
     assert (rows_of(follower.store, 1, 0), rows_of(follower.store, 1, 1)) == ({}, {})
-    await env.until(lambda: not leader.snapshots.sender._views, 1.0)
 
 
 class CountingStore(MemoryStore):

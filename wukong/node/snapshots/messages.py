@@ -1,6 +1,6 @@
 """Messages between two nodes during a snapshot transfer of a slot: maps with an `op` (docs/design/snapshots.md).
 
-Each message names the transfer by the leader's term and a number that the leader's process counts up.
+Each message names the transfer by the id of the sender's view, and by the term in which the sender has offered it.
 """
 
 import struct
@@ -36,6 +36,8 @@ class Offer(_Message, frozen=True):
     members: Annotated[tuple[_Member, ...], msgspec.Meta(min_length=1)]
     log_base: _Number = 0
     """The leader can instead send all log entries after this index. 0 if it cannot."""
+    size_bytes: _Number = 0
+    """The rows take at least this much of the leader's disk. 0 if it is unknown."""
 
     @property
     def snapshot(self) -> Snapshot:
