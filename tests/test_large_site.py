@@ -51,7 +51,7 @@ def table_of(output: str, task: str) -> str:
 
 def test_a_copy_gets_fresh_nodes_only_after_a_join() -> None:
     assert plan_sequences({"verify", "copy"}) == [["index", "erase", "purge", "backup", "verify", "copy"]]
-    assert plan_sequences({"join", "copy"}) == [["erase", "purge", "join"], ["index", "erase", "purge", "copy"]]
+    assert plan_sequences({"join", "copy"}) == [["purge", "join"], ["index", "erase", "purge", "copy"]]
 
 
 @pytest.mark.slow

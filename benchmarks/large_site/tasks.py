@@ -219,7 +219,7 @@ _PREREQUISITES = {
     "purge": ["erase"],
     "verify": ["backup"],
     "restore": ["backup"],
-    "join": ["erase", "purge"],
+    "join": ["purge"],
     "copy": ["index", "erase", "purge"],
 }
 
