@@ -11,12 +11,13 @@ from tests.backup.histories import SLOTS, Cluster, Saved
 from tests.support.memory_store import MemoryStore
 from tests.support.seeds import few_quick, seeds
 from wukong.backup.lineage import Lineage
-from wukong.backup.manifest import MANIFEST, SlotSource, verify
+from wukong.backup.manifest import MANIFEST, SlotSource, read_part, verify
 from wukong.backup.prune import plan_pruning
 from wukong.backup.replay import SlotReplay
 from wukong.backup.restore_point import choose_point
 from wukong.backup.times import ParsedTime
 from wukong.errors import DataError
+from wukong.store.generations import slot_prefix
 from wukong.store.overlay import Overlay
 
 
@@ -28,7 +29,8 @@ def damage(path: Path) -> None:
 
 def check_replay(source: SlotSource, saved: Saved, slot: int) -> None:
     """Check that a source's files have exactly the entries of a backup's slot."""
-    replay = SlotReplay(Overlay(MemoryStore()), source, lambda size: None)
+    rows = {slot_prefix(slot, 0) + key: value for chunk in read_part(*source.rows) for key, value in chunk}
+    replay = SlotReplay(Overlay(MemoryStore(rows)), source, lambda size: None)
     expected = [(index, each.time_ms) for index, each in enumerate(saved.logs[slot], 1)][source.rows[1].index :]
     assert [(index, pack.now_ms) for index, pack in replay.packs()] == expected
     assert source.end[0] == len(saved.logs[slot])

@@ -35,4 +35,4 @@ def test_a_database_that_opens_without_its_last_rows_is_refused(tmp_path: Path) 
     """RocksDB takes some damage in its list of files for an unfinished write, and ignores the rest of that list."""
     RocksStore(str(tmp_path / "store"), block_cache_bytes=MIB).close()
     with pytest.raises(OSError, match="copy from another node"):
-        check_rows(tmp_path, Mock(node=1, slots=[Mock(index=5, term=1)]), lambda slot: None)
+        check_rows(tmp_path, Mock(node=1, slots=[Mock(index=5, term=1)]), lambda count: None)

@@ -14,8 +14,8 @@ def test_verify_reports_each_damaged_file_once(tmp_path: Path) -> None:
     second = make(tmp_path / "2", [("entries", 10, 1, [entry_pair(10, 1, b"\1")])] * 3, first)
     backups = backup_chain(second)
     seen = []
-    assert verify(backups, lambda slots, size: seen.append((slots, size))) == []
-    assert seen[-1] == (6, 0)
+    assert verify(backups, seen.append) == []
+    assert sum(seen) == sum(each.manifest.bytes for each in backups)
     files = sorted(path for path in tmp_path.rglob("slot-*"))
     assert len(files) == 6
     for path in files:

@@ -114,7 +114,7 @@ def test_a_running_node_is_refused_and_none_can_start_during_the_backup(tmp_path
             offline.back_up_directories(tmp_path / "backups", [directory])
         assert not (tmp_path / "backups").exists()
 
-    def start(slots: int, size: int) -> None:
+    def start(size: int) -> None:
         with pytest.raises(DataError, match="in use"):
             DataDir(directory, node_id=1, slot_count=SLOTS)
 

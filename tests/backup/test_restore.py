@@ -43,9 +43,9 @@ def later(backup: Backup, entries: list[Pair], index: int) -> Backup:
 
 def test_a_restored_directory_has_the_rows_and_a_log_and_belongs_to_the_node(tmp_path: Path, backup: Backup) -> None:
     directory = tmp_path / "data"
-    told: list[tuple[int, int]] = []
-    restore(point_of(backup.path), Target(2, directory), FORMATION, lambda *step: told.append(step))
-    assert told[-1] == (2, 0)
+    point, steps = point_of(backup.path), list[int]()
+    restore(point, Target(2, directory), FORMATION, steps.append)
+    assert sum(steps) == pytest.approx(point.rows_bytes, rel=0.05)
     with closing(DataDir(directory, node_id=2, slot_count=2)) as found:
         assert found.formation == FORMATION
         assert (2, found.disk) in FORMATION.members
@@ -113,7 +113,7 @@ def test_invalid_entries_abort_the_restore_and_leave_no_files(
 
 
 def test_no_node_starts_in_the_directory_of_a_restore_that_was_killed(tmp_path: Path, backup: Backup) -> None:
-    def copy_as_it_is(slots: int, size: int) -> None:
+    def copy_as_it_is(size: int) -> None:
         shutil.copytree(tmp_path / "data", tmp_path / "killed", dirs_exist_ok=True)
 
     restore(point_of(backup.path), Target(1, tmp_path / "data"), FORMATION, copy_as_it_is)

@@ -10,7 +10,7 @@ import pytest
 from tests.backup.backup_files import CHUNK, write_file
 from wukong.backup import fast_zlib, slot_file
 from wukong.backup.framing import Pair, encode_pairs
-from wukong.backup.slot_file import ENTRIES, ROWS, SlotWriter, read_slot, search_rows
+from wukong.backup.slot_file import ENTRIES, ROWS, SlotWriter, read_slot, read_span, search_rows, split_rows
 from wukong.errors import DataError
 
 ROWS_OF_IT = [(b"key %03d" % number, bytes((number,)) * 9) for number in range(3 * CHUNK - 5)]
@@ -119,4 +119,21 @@ def test_a_complete_file_that_differs_from_the_manifest_is_reported(path: Path) 
 @pytest.mark.parametrize("prefix", [b"a", b"key", b"key 000", b"key 01", b"key 020", b"key 03", b"key 054", b"z"])
 def test_a_search_finds_all_rows_with_a_prefix(path: Path, prefix: bytes) -> None:
     expected = {key: value for key, value in ROWS_OF_IT if key.startswith(prefix)}
-    assert search_rows(path, path.stat().st_size, [prefix]) == expected
+    assert dict(search_rows(path, path.stat().st_size, [prefix])) == expected
+
+
+@pytest.mark.parametrize("span_bytes", [1, 500, 1 << 30])
+def test_spans_have_all_rows_in_order_and_reveal_every_changed_byte(tmp_path: Path, span_bytes: int) -> None:
+    path = tmp_path / "rows"
+    summary = write_file(path, 3, ROWS, ROWS_OF_IT).summary
+
+    def read_spans() -> list[tuple[bytes, bytes]]:
+        spans = split_rows(path, 3, summary, span_bytes)
+        return [row for span in spans for rows in read_span(path, span) for row in rows]
+
+    assert read_spans() == ROWS_OF_IT
+    whole = path.read_bytes()
+    for at in range(0, len(whole), 7):
+        path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
+        with pytest.raises(DataError):
+            read_spans()

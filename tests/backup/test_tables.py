@@ -4,21 +4,23 @@ import errno
 import os
 import random
 from contextlib import closing
+from hashlib import blake2b
 from pathlib import Path
 from unittest.mock import Mock
 
 import psutil
 import pytest
 
-from tests.backup.backup_files import applied, make, point_of, some_rows
+from tests.backup.backup_files import applied, make, point_of, some_rows, write_file
 from tests.store.test_rocks import table_property
 from wukong.backup import tables
 from wukong.backup.restore import Target, restore, restored_formation
-from wukong.backup.slot_file import FileSummary
-from wukong.backup.tables import SlotRows, convert_slots, count_processes
+from wukong.backup.slot_file import ROWS
+from wukong.backup.tables import SlotRows, count_processes, load_rows
 from wukong.errors import DataError
 from wukong.limits import GIB, KIB, MIB
 from wukong.store import table_writer
+from wukong.store.generations import slot_prefix
 from wukong.store.rocks import RocksStore
 from wukong.store.table_writer import write_tables
 
@@ -35,11 +37,11 @@ def backup(tmp_path: Path):
 
 
 @pytest.fixture
-def slots(backup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[SlotRows]:
+def slots(backup, monkeypatch: pytest.MonkeyPatch) -> list[SlotRows]:
     """The slots of the backup, which two children will convert."""
     monkeypatch.setattr(tables, "count_processes", lambda *_: 2)
     parts = backup.manifest.slots
-    return [SlotRows(each.slot, backup.path / each.file, each.summary, tmp_path / str(each.slot)) for each in parts]
+    return [SlotRows(each.slot, backup.path / each.file, each.summary) for each in parts]
 
 
 def children() -> list[psutil.Process]:
@@ -61,40 +63,58 @@ def test_children_restore_the_same_rows_as_one_process(backup, tmp_path: Path, m
     for count in (1, 3):
         monkeypatch.setattr(tables, "count_processes", lambda *_, count=count: count)
         steps.clear()
-        restore(point_of(backup.path), Target(1, tmp_path / str(count)), FORMATION, lambda *step: steps.append(step))
+        restore(point_of(backup.path), Target(1, tmp_path / str(count)), FORMATION, steps.append)
         assert not (tmp_path / str(count) / "store/scratch").exists()
         with closing(RocksStore(tmp_path / str(count) / "store")) as store:
             found.append(store.scan(b"", b"\xff"))
-        assert sum(size for _, size in steps) == pytest.approx(backup.manifest.bytes, rel=0.01)
-        assert steps[-1][0] == SLOT_COUNT
+        assert sum(steps) == pytest.approx(backup.manifest.bytes, rel=0.01)
     assert found[0] == found[1]
     assert len(found[0]) >= backup.manifest.pairs
 
 
 @pytest.mark.slow
-def test_a_child_reports_a_damaged_file_and_all_children_end(slots: list[SlotRows]) -> None:
-    earlier = set(children())
-    slots[2].path.write_bytes(slots[2].path.read_bytes()[:-100])
-    with pytest.raises(DataError, match=r"slot-002.rows: byte \d+: the file ends unexpectedly"):
-        convert_slots(slots, lambda count, size: None)
+def test_children_share_the_rows_of_a_single_slot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tables, "count_processes", lambda *_: 2)
+    monkeypatch.setattr(tables, "_MIN_SPAN_BYTES", 1)
+    rows = [(b"%05d" % number, b"row %d" % number) for number in range(1_000)]
+    summary = write_file(tmp_path / "rows", 0, ROWS, rows).summary
+    with closing(RocksStore(tmp_path / "store")) as store:
+        load_rows(store, [SlotRows(0, tmp_path / "rows", summary)], lambda size: None)
+        assert store.scan(b"", b"\xff") == [(slot_prefix(0, 0) + key, value) for key, value in rows]
+        levels = [each["level"] for each in store._db.live_files()]
+    assert (len(levels) > 2, set(levels)) == (True, {6})
+
+
+@pytest.mark.slow
+def test_a_child_reports_a_damaged_file_and_all_children_end(slots: list[SlotRows], tmp_path: Path) -> None:
+    earlier, whole = set(children()), slots[2].path.read_bytes()
+    damaged = whole[:80] + bytes([whole[80] ^ 1]) + whole[81:]
+    slots[2].path.write_bytes(damaged)
+    # Otherwise the command might notice the damage first.
+    slots[2] = slots[2]._replace(summary=slots[2].summary._replace(digest=blake2b(damaged, digest_size=32).hexdigest()))
+    with (
+        closing(RocksStore(tmp_path / "store")) as store,
+        pytest.raises(DataError, match=r"slot-002.rows: byte \d+: a data block of \d+ bytes is damaged"),
+    ):
+        load_rows(store, slots, lambda size: None)
     assert set(children()) <= earlier
 
 
 @pytest.mark.slow
-def test_the_restore_fails_if_a_child_is_killed(slots: list[SlotRows]) -> None:
+def test_the_restore_fails_if_a_child_is_killed(slots: list[SlotRows], tmp_path: Path) -> None:
     earlier = set(children())
 
-    def kill_children(count: int, size: int) -> None:
+    def kill_children(size: int) -> None:
         for child in set(children()) - earlier:
             child.kill()
 
-    with pytest.raises(OSError, match="a process of the restore was killed"):
-        convert_slots(slots, kill_children)
+    with closing(RocksStore(tmp_path / "store")) as store, pytest.raises(OSError, match="of the restore was killed"):
+        load_rows(store, slots, kill_children)
     assert set(children()) <= earlier
 
 
 @pytest.mark.parametrize(
-    ("slot_bytes", "cpus", "memory_bytes", "expected"),
+    ("rows_bytes", "cpus", "memory_bytes", "expected"),
     [
         (MIB, 8, 8 * GIB, 1),
         (GIB, 8, 8 * GIB, 8),
@@ -105,9 +125,8 @@ def test_the_restore_fails_if_a_child_is_killed(slots: list[SlotRows]) -> None:
         (GIB, 8, 200 * MIB, 1),
     ],
 )
-def test_the_number_of_processes_fits_the_cpus_and_the_memory(slot_bytes, cpus, memory_bytes, expected) -> None:
-    slots = [SlotRows(slot, Path(), FileSummary(1, slot_bytes, 1, ""), Path()) for slot in range(16)]
-    assert count_processes(slots, cpus, memory_bytes) == expected
+def test_the_number_of_processes_fits_the_cpus_and_the_memory(rows_bytes, cpus, memory_bytes, expected) -> None:
+    assert count_processes(rows_bytes, cpus, memory_bytes) == expected
 
 
 @pytest.mark.slow

@@ -4,14 +4,16 @@ import os
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
+from itertools import batched
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from wukong.backup.branch import Branch, Positions
 from wukong.backup.dating import NEVER_MS
 from wukong.backup.manifest import Backup, SlotSource
-from wukong.backup.replay import SlotReplay
+from wukong.backup.replay import SlotReplay, load_sources
 from wukong.backup.restore_point import find_sources
+from wukong.backup.slot_file import search_rows
 from wukong.channel.commands import RestoredLane, RestoreEvents
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND
 from wukong.channel.messages.messages import last_seq, message_size_bytes, messages_up_to_size
@@ -30,6 +32,7 @@ from wukong.store.overlay import Overlay
 from wukong.store.rocks import RocksStore
 
 _BATCH_BYTES: Final = 256 * KIB
+_BATCH_ROWS: Final = 1_000
 _EVENTS_BYTES: Final = 2 * MIB
 TEMPORARY_PREFIX: Final = "wukong-restore-"
 _LARGE_FILES: Final = "/var/tmp"
@@ -110,13 +113,13 @@ def temporary_root() -> Path:
 
 
 @contextmanager
-def temporary_store() -> Iterator[Overlay]:
+def temporary_store() -> Iterator[RocksStore]:
     """Open an empty store that only this user can read, and delete it after the block. Raises OSError."""
     with (
         tempfile.TemporaryDirectory(prefix=TEMPORARY_PREFIX, dir=temporary_root()) as directory,
         closing(RocksStore(directory, block_cache_bytes=16 * MIB, write_buffer_bytes=16 * MIB)) as store,
     ):
-        yield Overlay(store)
+        yield store
 
 
 @contextmanager
@@ -152,12 +155,23 @@ def read_last_seq(branch: Branch, at: Positions, channel: ChannelId, progress: C
 def _replay_channel(
     source: SlotSource, slot: int, channel: ChannelId, progress: Callable[[int], None]
 ) -> Iterator[State]:
-    part = channel_part(channel)
-
-    def include_key(key: bytes) -> bool:
-        # Include the heads of all channels, to suggest other types of this id.
-        return bool(source.entries) or key.startswith((b"\0", row_keys.HEAD, row_keys.FILE)) or key.startswith(part, 1)
-
-    with temporary_store() as overlay:
-        SlotReplay(overlay, source, progress, include_key).run()
+    with temporary_store() as store:
+        if source.entries:
+            load_sources(store, [source], progress)
+        else:
+            _load_channel(store, source, channel, progress)
+        overlay = Overlay(store)
+        SlotReplay(overlay, source, progress).run()
         yield State(slot, overlay.view(slot_prefix(slot, 0)), head_limit=0)
+
+
+def _load_channel(store: RocksStore, source: SlotSource, channel: ChannelId, progress: Callable[[int], None]) -> None:
+    """Load the rows of a channel and those of the slot itself, without reading the rest of the file."""
+    path, saved = source.rows
+    prefixes = {b"\0", row_keys.FILE, *(bytes([kind]) + channel_part(channel) for kind in range(256))}
+    # To suggest other types of this id.
+    prefixes |= {row_keys.HEAD + channel_part(ChannelId(kind, channel.id)) for kind in range(256)}
+    prefix = slot_prefix(saved.slot, 0)
+    for rows in batched(search_rows(path, saved.size_bytes, sorted(prefixes)), _BATCH_ROWS):
+        store.write({prefix + key: value for key, value in rows})
+        progress(sum(len(key) + len(value) for key, value in rows))

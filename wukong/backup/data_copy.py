@@ -98,7 +98,7 @@ def _delete_copy(directory: Path) -> None:
 def check_rows(directory: Path, backup: BackupStart, progress: Callable[[int], None]) -> int:
     """Read all copied rows, which checks their checksums, and return their number. Raises DataError or OSError.
 
-    progress: gets the number of finished slots."""
+    progress: gets the number of rows so far."""
     count = 0
     try:
         with open_read_only(directory / STORE_FOLDER) as store:
@@ -113,7 +113,7 @@ def check_rows(directory: Path, backup: BackupStart, progress: Callable[[int], N
                 rows = store.read_once(prefix, prefix_end(prefix))
                 while step_count := sum(1 for _ in islice(rows, _ROWS_PER_STEP)):
                     count += step_count
-                    progress(slot)
+                    progress(count)
             store.scan(META_PREFIX, prefix_end(META_PREFIX))
     except DataError as error:
         fault = str(error).removesuffix(f". {REPAIR_ADVICE}")

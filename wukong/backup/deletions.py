@@ -13,7 +13,7 @@ import msgspec
 from wukong.backup.channel_backup import SavedMessage, newest_messages, temporary_store, with_stream
 from wukong.backup.files.saved import SavedFile
 from wukong.backup.lineage import History
-from wukong.backup.replay import SlotReplay
+from wukong.backup.replay import SlotReplay, load_sources
 from wukong.channel.commands import RestoreEvents
 from wukong.channel.messages.changes import last_change
 from wukong.channel.messages.deletion.retention import first_seq, may_have_trims_since, trims_of
@@ -225,10 +225,11 @@ def open_deletions(
             f"no backup has intact data of slot {slot}. Copy an intact full backup into the directory that contains "
             "its incremental backups"
         )
-    with temporary_store() as overlay, ExitStack() as newest_store:
-        deletions = SlotDeletions(overlay, selection)
+    with temporary_store() as own_store, ExitStack() as newest_store:
+        deletions = SlotDeletions(Overlay(own_store), selection)
         for stretch in stretches:
             with newest_store.pop_all():
-                replay = SlotReplay(newest_store.enter_context(temporary_store()), stretch.source, progress)
-                deletions.add_stretch(replay, stretch.span.from_ms)
+                store = newest_store.enter_context(temporary_store())
+                load_sources(store, [stretch.source], progress)
+                deletions.add_stretch(SlotReplay(Overlay(store), stretch.source, progress), stretch.span.from_ms)
         yield deletions

@@ -6,7 +6,6 @@ A sole voter commits every entry that it has written, so the result is an ordina
 import sys
 import time
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -50,7 +49,7 @@ class LogBackup(NamedTuple):
     """Why the log may have had further entries. Empty if there is no sign of that."""
 
 
-def back_up_log(directory: Path, folder: Path, progress: ProgressCallback = lambda slots, size: None) -> LogBackup:
+def back_up_log(directory: Path, folder: Path, progress: ProgressCallback = lambda size: None) -> LogBackup:
     """Create an incremental backup, without uploaded files, from the log in a data directory.
 
     Blocks, and doesn't change the data directory. Raises DataError or OSError, and leaves no files then.
@@ -107,7 +106,7 @@ def _find_branch(lineage: Lineage, disk: DiskLog) -> Branch:
 def _find_intact_base(branch: Branch, progress: ProgressCallback) -> Backup:
     """Return the newest backup that can be restored, after reading its files. Raises DataError."""
     for backup in reversed(branch.backups):
-        if all(branch.intact_stretch_to(backup, slot, partial(progress, 0)) for slot in range(branch.slot_count)):
+        if all(branch.intact_stretch_to(backup, slot, progress) for slot in range(branch.slot_count)):
             return backup
     raise DataError(f"this server has no intact backup; `wukong backup verify` shows the damage. {_ADVICE}")
 
@@ -119,7 +118,6 @@ def _save_slot(target: Path, disk: DiskLog, base: Backup, slot: int, progress: P
             f"the log in {disk.path} doesn't reach back to the last intact backup, {base.path}: entries of slot {slot} "
             f"were deleted or are damaged. {_ADVICE}"
         )
-    progress(slot + 1, 0)
     return replace(part, checksum=previous.end.checksum if part.is_empty_log else disk.find_end(slot).checksum)
 
 

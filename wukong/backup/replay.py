@@ -1,12 +1,12 @@
 """Replay of one slot from backup files: loads its rows into a store, and applies log entries one at a time."""
 
-from collections.abc import Callable, Iterator
-from itertools import batched
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from wukong.backup.framing import read_entry
 from wukong.backup.manifest import SlotPart, SlotSource, read_part
+from wukong.backup.tables import SlotRows, load_rows
 from wukong.channel.commands import Pack, decode_entry
 from wukong.channel.machine import apply_pack
 from wukong.channel.state import State
@@ -15,9 +15,9 @@ from wukong.node.node import APPLIED_KEY, read_applied
 from wukong.raft.log import REGULAR
 from wukong.store.generations import slot_prefix
 from wukong.store.overlay import Overlay
+from wukong.store.rocks import RocksStore
 
-# Rows or entries per write to the store.
-_BATCH_ROWS: Final = 1_000
+# Entries per write to the store.
 _BATCH_ENTRIES: Final = 100
 
 
@@ -63,33 +63,25 @@ def _check_position(position: tuple[int, int] | None, path: Path, part: SlotPart
         )
 
 
+def load_sources(store: RocksStore, sources: Sequence[SlotSource], progress: Callable[[int], None]) -> None:
+    """Load the rows with which the replay of slots begins. See `load_rows`."""
+    files = (source.rows for source in sources)
+    load_rows(store, [SlotRows(part.slot, path, part.summary) for path, part in files], progress)
+
+
 class SlotReplay:
     """Rebuilds a slot in a store. Blocks, and raises DataError or OSError.
 
-    The constructor loads the source's rows. `run` applies all its entries, and `packs` leaves that to the caller.
-    progress: gets the bytes read since its previous call. include_key: decides by key whether a row is loaded.
-    has_rows: the store already has the source's rows.
+    The store must have the source's rows. `run` applies all its entries, and `packs` leaves that to the caller.
+    progress: gets the bytes read since its previous call.
     """
 
-    def __init__(
-        self,
-        overlay: Overlay,
-        source: SlotSource,
-        progress: Callable[[int], None],
-        include_key: Callable[[bytes], bool] = lambda key: True,
-        *,
-        has_rows: bool = False,
-    ) -> None:
+    def __init__(self, overlay: Overlay, source: SlotSource, progress: Callable[[int], None]) -> None:
         self._overlay = overlay
         self._source = source
         self._progress = progress
         path, part = source.rows
-        prefix = slot_prefix(part.slot, 0)
-        for rows in () if has_rows else read_part(path, part):
-            for batch in batched(rows, _BATCH_ROWS):
-                overlay.store.write({prefix + key: value for key, value in batch if include_key(key)})
-            progress(sum(len(key) + len(value) for key, value in rows))
-        self._view = overlay.view(prefix)
+        self._view = overlay.view(slot_prefix(part.slot, 0))
         applied = self._view.get(APPLIED_KEY)
         _check_position(read_applied(applied) if applied is not None else None, path, part)
         self.state = State(part.slot, self._view)

@@ -52,7 +52,7 @@ class Server:
         # A complete backup changes the rows, because its time is recorded.
         self.rows_before = [self._read_rows(slot) for slot in range(self.stack.node.slot_count)]
         async with FailoverClient([self.api.url(""), *other_urls], self.api.own_token) as admin:
-            self.download = BackupDownload(admin, lambda slots, size: None)
+            self.download = BackupDownload(admin, lambda size: None)
             return await self.download.run(directory, is_incremental=is_incremental)
 
     async def send(self, count: int) -> None:

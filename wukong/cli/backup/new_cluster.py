@@ -66,7 +66,7 @@ def restore_nodes(
         if files_dir and files_dir.resolve().is_relative_to(directory.resolve()):
             raise typer.BadParameter("--files-dir must not be within --data-dir; choose a separate directory")
     with show_progress("checking the backups") as on_progress:
-        lineage, point = choose_point(path, time, partial(on_progress, 0))
+        lineage, point = choose_point(path, time, on_progress)
     if cluster_id:
         _check_cluster_id(lineage, cluster, point)
     store = NewStore(lineage, point, f"{cluster:x}", files_dir, is_left_out=is_without_files, is_alone=not cluster_id)
@@ -92,7 +92,7 @@ def restore_nodes(
     formation = restored_formation(cluster, members, point.identity)
     created: list[dict[str, Any]] = []
     for node, directory in zip(node_id, data_dir, strict=True):
-        with show_progress(f"restoring node {node}") as on_progress, os_errors_at(directory):
+        with show_progress(f"restoring node {node}", point.rows_bytes) as on_progress, os_errors_at(directory):
             fill = None if created else partial(store.fill, on_progress.show_files)
             write(point, Target(node, directory), formation, on_progress, fill)
         created.append({"node": node, "data_dir": str(directory), "disk": f"{dict(formation.members)[node]:x}"})

@@ -24,7 +24,7 @@ def make_plan(lineage: Lineage, point: RestorePoint, *, lists_all: bool = False)
     lists_all: the JSON has every later change, however many there are."""
     limit_count = sys.maxsize if lists_all else _CHANGES_LIMIT_COUNT
     with show_progress("reading later changes") as on_progress:
-        later = LaterChanges(lineage, point, lambda size: on_progress(0, size), limit_count)
+        later = LaterChanges(lineage, point, on_progress, limit_count)
     newest_ms, branch = point.newest_entry_ms(), point.branch
     changes = describe_changes(later.found)
     warnings = _list_warnings(lineage, point, later)

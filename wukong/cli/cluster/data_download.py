@@ -129,9 +129,9 @@ async def _download(admin: FailoverClient, start: CopyStart, directory: Path, up
 
 def _check_copy(start: CopyStart, directory: Path, update: ProgressCallback) -> tuple[int, bool]:
     """Fail for damaged rows, and delete a damaged index. Returns the number of rows, and whether there is an index."""
-    slot_count, index = len(start.backup.slots), directory / SEARCH_FOLDER
+    index = directory / SEARCH_FOLDER
     rows_count = data_copy.check_rows(
-        directory, start.backup, lambda slot: update(f"checking slot {slot + 1} of {slot_count}", slot, slot_count)
+        directory, start.backup, lambda count: update(f"checking the database: {count // 1_000_000} million rows")
     )
     if paths.exists(index):
         update("checking the search index")

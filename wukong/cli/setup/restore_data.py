@@ -5,7 +5,6 @@ import shlex
 import shutil
 import time
 from collections.abc import Sequence
-from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -84,7 +83,7 @@ class DataRestore:
             store, node = self._open_store(lineage, point, attempt), self._config.cluster.node_id
             attempt.point = identity
             self._save(attempt)
-            on_progress = ProgressLine("restoring", report_progress)
+            on_progress = ProgressLine("restoring", report_progress, point.rows_bytes)
 
             def restore_files(states: Sequence[State]) -> None:
                 store.fill(on_progress.show_files, states)
@@ -143,7 +142,7 @@ class DataRestore:
             raise Refusal(f"{self._backups} contains two installations, or backups that have diverged")
         on_progress = ProgressLine("checking the backups", report_progress)
         try:
-            lineage, point = choose_point(self._backups, None, partial(on_progress, 0))
+            lineage, point = choose_point(self._backups, None, on_progress)
         except DataError as error:
             error.add_note(f"  This command only restores the newest backup. For another, see {WRITTEN_PROCEDURE}")
             raise
