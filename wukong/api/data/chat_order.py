@@ -6,7 +6,7 @@ from heapq import heappop, heappush
 from math import inf
 from typing import Final
 
-from wukong.api.data.chat_views import ChatViews
+from wukong.api.data.chat_views import BATCH_MESSAGES, ChatViews
 from wukong.channel.messages.views.chat_view import ChatView, latest_active_ms
 from wukong.channel.schema.ids import stray_channel
 from wukong.channel.schema.row_keys import channel_part
@@ -106,7 +106,8 @@ async def cut_page(
     for place, view in zip(tied, views.with_last_messages(chats), strict=True):
         message_id = 0 if (message := view.last_message) is None else message.message_id
         order.append((around[place][0], -message_id, -place if reverses_keys else place, around[place]))
-        await time_slice.yield_if_expired()
+        if len(order) % BATCH_MESSAGES == 0:
+            await time_slice.yield_if_expired()
     order.sort()
     for place, (_, _, _, each) in zip(tied, order, strict=True):
         around[place] = each

@@ -16,7 +16,7 @@ from wukong.limits import KIB
 from wukong.node.chat_lists import Chat
 
 # Chats whose last messages are read without a pause. Each message may have 640 KiB.
-_BATCH_MESSAGES: Final = 10
+BATCH_MESSAGES: Final = 10
 # A request keeps at most this many views, and of their last messages only the small ones.
 _KEPT_VIEWS_COUNT: Final = 1_024
 _KEPT_MESSAGE_BYTES: Final = KIB
@@ -57,11 +57,11 @@ class ChatViews:
         return has_room
 
     def with_last_messages(self, chats: Sequence[Chat]) -> Iterator[Access]:
-        """Yield the view of each chat, with its last message and the user's own last seq already read.
+        """Yield the view of each chat, with its last message and the other rows of its entry already read.
 
         The caller may pause between two views. Each view is up to date when it is yielded."""
         done_count = 0
-        while batch := list(chats[done_count : done_count + _BATCH_MESSAGES]):
+        while batch := list(chats[done_count : done_count + BATCH_MESSAGES]):
             views = [view for chat in batch if (view := self._kept.get(chat)) is not None and self._is_current(view)]
             if len(views) < len(batch):
                 views = self.read(batch)
@@ -84,8 +84,9 @@ class ChatViews:
         if not views:
             return []
         ends = [(view.state.slot, view.part, view.last_seq) for view in views]
-        large = []
-        for view, message, own_seq in zip(views, *self.slots.chat_lists.last_messages(ends, self.uid), strict=True):
+        rows, large = self.slots.chat_lists.entry_rows(ends, self.uid), []
+        for view, (message, own_seq, mentions) in zip(views, rows, strict=True):
+            view.may_have_mentions = mentions is not None
             view.loaded_message = None if message is None else decode_message(message)
             view.loaded_own_seq = 0 if own_seq is None else int.from_bytes(own_seq)
             if message is not None and len(message) > _KEPT_MESSAGE_BYTES:
