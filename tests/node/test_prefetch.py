@@ -36,7 +36,7 @@ async def start_with_chats(store):
     for group in GROUPS:
         await stack.execute(group.id, PutChannel(group, None, ["ann", "bob"]))
         await stack.client_sends(group, "ann")
-        await stack.client_sends(group, "bob")
+        await stack.client_sends(group, "bob", b'{"mention":{"all":1}}')
     return stack
 
 
