@@ -1,18 +1,22 @@
 /** Base64 and UTF-8, which ECMAScript lacks. */
 
 const DIGITS = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+const CODES = Uint8Array.from(DIGITS, (digit) => digit.charCodeAt(0));
 const VALUES = Int8Array.from({ length: 128 }, (_, code) => DIGITS.indexOf(String.fromCharCode(code)));
 /** Engines limit the number of a call's arguments. */
 const CHUNK_COUNT = 8_192;
 const REPLACEMENT = 0xfffd;
 
 export function encodeBase64(bytes: Uint8Array): string {
-  const codes = new Uint16Array(Math.ceil(bytes.length / 3) * 4).fill("=".charCodeAt(0));
-  for (let bit = 0; bit < bytes.length * 8; bit += 6) {
-    const pair = ((bytes[bit >> 3] ?? 0) << 8) | (bytes[(bit >> 3) + 1] ?? 0);
-    codes[bit / 6] = DIGITS.charCodeAt((pair >> (10 - (bit % 8))) & 0x3f);
+  const codes = new Array<number>(Math.ceil(bytes.length / 3) * 4);
+  for (let from = 0, to = 0; from < bytes.length; from += 3, to += 4) {
+    const group = ((bytes[from] ?? 0) << 16) | ((bytes[from + 1] ?? 0) << 8) | (bytes[from + 2] ?? 0);
+    codes[to] = CODES[group >> 18] ?? 0;
+    codes[to + 1] = CODES[(group >> 12) & 0x3f] ?? 0;
+    codes[to + 2] = CODES[(group >> 6) & 0x3f] ?? 0;
+    codes[to + 3] = CODES[group & 0x3f] ?? 0;
   }
-  return joinCodes(codes);
+  return joinCodes(codes.fill("=".charCodeAt(0), Math.ceil((bytes.length * 4) / 3)), 0, codes.length);
 }
 
 /** Throws if the text is not base64. Padding is optional. */
@@ -22,10 +26,12 @@ export function decodeBase64(base64: string): Uint8Array<ArrayBuffer> {
     throw new SyntaxError("cannot decode a string that is not base64: it has an invalid character or length");
   }
   const bytes = new Uint8Array(Math.floor((digits.length * 3) / 4));
-  for (let index = 0; index < bytes.length; index++) {
-    const first = Math.floor((index * 4) / 3);
-    const pair = ((VALUES[digits.charCodeAt(first)] ?? 0) << 6) | (VALUES[digits.charCodeAt(first + 1)] ?? 0);
-    bytes[index] = pair >> (4 - 2 * (index % 3));
+  for (let from = 0, to = 0, bits = 0; from < digits.length; from++) {
+    bits = (bits << 6) | (VALUES[digits.charCodeAt(from)] ?? 0);
+    // Each digit but the first of four completes a byte.
+    if (from & 3) {
+      bytes[to++] = bits >> (6 - 2 * (from & 3));
+    }
   }
   return bytes;
 }
@@ -49,7 +55,7 @@ export function encodeUtf8(text: string): Uint8Array {
 
 /** Like TextDecoder, it replaces invalid bytes and drops a byte order mark. */
 export function decodeUtf8(bytes: Uint8Array): string {
-  const codes = new Uint16Array(bytes.length);
+  const codes = new Array<number>(bytes.length);
   let length = 0;
   for (let index = 0; index < bytes.length;) {
     const first = bytes[index++] ?? 0;
@@ -73,7 +79,7 @@ export function decodeUtf8(bytes: Uint8Array): string {
       codes[length++] = point;
     }
   }
-  return joinCodes(codes.subarray(codes[0] === 0xfeff ? 1 : 0, length));
+  return joinCodes(codes, codes[0] === 0xfeff ? 1 : 0, length);
 }
 
 /** Excludes forms that are too long, surrogates, and code points beyond Unicode. */
@@ -83,10 +89,11 @@ function maySecondByteFollow(first: number, second: number): boolean {
   return second >= lowest && second <= highest;
 }
 
-function joinCodes(codes: Uint16Array): string {
+/** A plain array becomes the arguments of a call much faster than a typed one. */
+function joinCodes(codes: number[], first: number, end: number): string {
   let text = "";
-  for (let start = 0; start < codes.length; start += CHUNK_COUNT) {
-    text += Reflect.apply(String.fromCharCode, undefined, codes.subarray(start, start + CHUNK_COUNT));
+  for (let start = first; start < end; start += CHUNK_COUNT) {
+    text += Reflect.apply(String.fromCharCode, undefined, codes.slice(start, Math.min(start + CHUNK_COUNT, end)));
   }
   return text;
 }
