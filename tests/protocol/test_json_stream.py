@@ -73,6 +73,14 @@ def test_data_that_is_not_an_object_is_an_error(text: bytes) -> None:
             splitter.next_text()
 
 
+@pytest.mark.parametrize("size", [255, 256, 257, 4_095, 4_096, 4_097])
+@pytest.mark.parametrize("escape", [b"", b'\\"}', b"\\\\"])
+def test_a_long_string_ends_at_its_first_unescaped_quote(size: int, escape: bytes) -> None:
+    for content in (b"}" * size + escape, escape + b"}" * size):
+        text = b'{"a":{"b":"' + content + b'"}}'
+        assert texts_of(text + text) == [text, text]
+
+
 def test_the_content_of_a_value_is_not_validated() -> None:
     assert texts_of(b"{1:2}[}]") == [b"{1:2}", b"[}]"]
 
