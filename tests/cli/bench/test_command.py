@@ -56,8 +56,7 @@ def test_benchmark_counts_are_consistent(
             assert metrics["ok"] == 30
         case "idle":
             assert metrics["alive"] == 30
-    if case != "storm":
-        assert metrics["generators_cpu_pct"] is not None
+    assert metrics["generators_cpu_pct"] is not None
     if case not in ("latency", "storm"):
         assert metrics["server_rss_mib"] > 10
 
