@@ -29,11 +29,3 @@ def format_figures(figures: Sequence[float], decimals: int = 0) -> str:
     if len(figures) == 2:
         cells += f"{figures[0] / figures[1] if figures[1] else math.nan:>8.2f}"
     return cells
-
-
-def format_range(figures: Sequence[float]) -> str:
-    """The median and the range, rounded to two significant digits, such as "1,800 (1,700 to 2,100)"."""
-    if not figures:
-        return ""
-    low, median, high = (f"{float(f'{pick(figures):.2g}'):,g}" for pick in (min, statistics.median, max))
-    return median if low == high else f"{median} ({low} to {high})"

@@ -1,18 +1,16 @@
 """Short runs of the benchmarks that the documentation names."""
 
-import argparse
 import json
 import os
 import re
+import shlex
 import subprocess
 import sys
-from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
 
-from benchmarks import in_turns
-from benchmarks.servers import Server
+from benchmarks.in_turns.scenarios import GROUPS
 from tests.support.browser import chromium_path
 from tests.support.released import NEWEST, released_program
 from tests.support.server import ROOT
@@ -22,7 +20,7 @@ SHORT_OPTIONS = {
     "day": "--scale 0.005 --rounds 1 --only day --calls",
     "failover": "--kills 1 --freezes 0 --stops 0 --flaps 0 --slots 2 --sdk-kills 1 --sdk-freezes 0 --receivers 1",
     "files": "--mib 0.1 --transfers 2 --idle-s 0.2",
-    "in_turns": "--rounds 1 --only then,16,500",
+    "in_turns": "--rounds 2 --seconds 0.1 --nodes 3 --only 'API sends, 16'",
     "peak_hour": "1x1 --scale 0.005 --rounds 1 --user-days 2 --slow-down 2",
     "photo_preparation": "--photos 2 --megapixels 3",
     "reconnects": "move --clients 3 --rounds 1",
@@ -72,35 +70,10 @@ def test_the_counts_find_their_modules_in_the_last_release() -> None:
 
 @pytest.mark.slow
 def test_a_mistyped_server_is_named_without_a_traceback(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "benchmarks.in_turns", "--readme", f"--against={tmp_path / 'wukongim'}"]
+    command = [sys.executable, "-m", "benchmarks.in_turns", f"--against={tmp_path / 'wukongim'}"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 1
     assert f"cannot run {tmp_path / 'wukongim'}; specify" in done.stderr and "Traceback" not in done.stderr
-
-
-def test_the_table_for_the_readme_has_the_range_of_each_server_and_the_ratios_of_each_round(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    rates = {
-        ("this", ""): iter([1_040, 3_000, 2_000]),
-        ("this", "wukong: {slotCount: 1}\n"): iter([4_000, 4_000, 4_000]),
-        ("other", ""): iter([1_000, 500, 2_000]),
-    }
-
-    def generate_load(case: in_turns.Case, server: Server, rate: int) -> dict[str, float]:
-        return {name: rate if name == "sends_per_s" else 0 for name in case.figures}
-
-    monkeypatch.setattr(in_turns, "serving", lambda server, _, config: nullcontext(next(rates[server.name, config])))
-    monkeypatch.setattr(in_turns, "generate_load", generate_load)
-    options = argparse.Namespace(nodes=3, rounds=3)
-    in_turns.print_readme_table(Server("this", [], None), Server("other", [], None), options)
-    heading, _, *lines = capsys.readouterr().out.splitlines()
-    assert heading == "| Measurement | Wukong | Wukong, 1 slot | other | Ratio | Ratio, 1 slot |"
-    rows = {title: cells for title, *cells in (line[2:-2].split(" | ") for line in lines)}
-    assert list(rows) == list(in_turns.README_ROWS)
-    sends = ["2,000 (1,000 to 3,000)", "4,000", "1,000 (500 to 2,000)", "1 (1 to 6)", "4 (2 to 8)"]
-    assert rows["API sends per second, 16 concurrent requests"] == sends
-    assert rows["Time to add a subscriber, in ms"] == ["0", "0", "0", "", ""]
 
 
 def test_every_documented_benchmark_is_run_here() -> None:
@@ -117,10 +90,21 @@ def test_every_documented_benchmark_is_run_here() -> None:
 def test_a_benchmark_runs_and_prints_numbers(name: str) -> None:
     if name in ("failover", "photo_preparation", "slow_media"):
         chromium_path()
-    command = [sys.executable, "-m", f"benchmarks.{name}", *SHORT_OPTIONS[name].split()]
+    command = [sys.executable, "-m", f"benchmarks.{name}", *shlex.split(SHORT_OPTIONS[name])]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr[-2000:]
     assert re.search(r"\d", done.stdout), done.stdout
+
+
+@pytest.mark.slow
+@pytest.mark.exhaustive
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("group", GROUPS)
+def test_each_row_of_in_turns_has_a_right_result(group: str) -> None:
+    command = [sys.executable, "-m", "benchmarks.in_turns", "--rounds=1", "--seconds=0.1", "--only", group]
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-2000:]
+    assert f"### Wukong: {group}" in done.stdout
 
 
 @pytest.mark.slow
