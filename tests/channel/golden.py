@@ -81,26 +81,16 @@ CHAPTERS = (
     "golden_v14_reminders.json",
     "golden_v14_keys.json",
     "golden_v15_revocations.json",
+    "golden_v16_slot_count.json",
 )
 
 
-_FORMAT_15 = commands.PutCopy(COPY_SETTINGS, 576460752303423518, [], encode(Settings(format=15)))
-_REVOKE = commands.RevokeTokens("ann", 1_700_000_500)
-_END = commands.EndRevokedSessions("ann", NOW_MS + 245_000)
-_REMOVE = commands.UpdateSystemUids(commands.OP_REMOVE, ["a", "b"], True)
-_LOGINS = [
-    commands.OpenSession("ann", number, 0, f"phone {number}", b"", True, 2, issued_s)
-    for number, issued_s in enumerate((None, 0, 1_700_000_499, 1_700_000_500), 1)
-]
+_FORMAT_16 = commands.PutCopy(COPY_SETTINGS, 576460752303423519, [], encode(Settings(format=16, slot_count=1)))
 
 NEW: list[list[Command]] = [
-    [commands.SetToken("ann", 1, bytes(32), 0), commands.UpdateSystemUids(commands.OP_SET, ["a", "c"], True)],
-    [commands.UpdateSystemUids(commands.OP_ADD, ["b"]), _REVOKE, _END, _REMOVE, *_LOGINS],
-    [_FORMAT_15],
-    [_REVOKE, _REMOVE, *_LOGINS],
-    [commands.OpenSession("ann", 5, 0, "laptop", b"", True), _END],
-    # The first cutoff is 61 s ahead of Bob's entry, and 60 s ahead of Cat's.
-    *([commands.RevokeTokens(uid, cutoff_s) for cutoff_s in (1_700_000_308, 1_000)] for uid in ("bob", "cat")),
+    [commands.RaiseFormat(15, 1), commands.RaiseFormat(16, 1), commands.RaiseFormat(16)],
+    [_FORMAT_16],
+    [commands.RaiseFormat(16, 4)],
 ]
 
 

@@ -83,11 +83,16 @@ SETTINGS: dict[str, tuple[str, str, object, object]] = {
     "webhook_events": ("WEBHOOK_FOCUSEVENTS", "msg.offline a", [], ["msg.offline", "a"]),
     # per slot
     "webhook_backlog_bytes": ("WUKONG_WEBHOOKBACKLOGBYTES", "1MiB", 67_108_864, 65_536),
+    "slot_count": ("", "", 16, 16),
 }
 
 
 def test_every_cluster_setting_has_its_name_in_the_configuration_file() -> None:
-    assert set(cluster_settings(Config(), 16)) - set(CLUSTER_SETTING_PATHS) == {"system_uid", "cmd_suffix"}
+    assert set(cluster_settings(Config(), 16)) - set(CLUSTER_SETTING_PATHS) == {
+        "system_uid",
+        "cmd_suffix",
+        "slot_count",
+    }
     paths = {path for text in CLUSTER_SETTING_PATHS.values() for path in text.split(" or ")}
     assert paths <= {key.path for key in config_keys()}
 

@@ -1,14 +1,16 @@
 """Stored messages for a plugin that fails on some of them, or on all for a while."""
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import pytest
 
 from tests.support.stack import Stack
+from tests.support.waiting import until
 from wukong.channel.commands import EraseMessages, SetFollowers
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, slot_of
 from wukong.plugins import feeder
 from wukong.plugins.feeder import MessageFeeder, PoisonTracker
 from wukong.plugins.framing import PluginCallFailed
@@ -93,3 +95,56 @@ async def test_no_message_is_skipped_because_a_plugin_failed_for_a_while(failure
 
     async with fed_plugin(deliver, [str(number) for number in range(5)]):
         await has_all.wait()
+
+
+async def test_with_one_slot_a_hanging_call_delays_no_other_lane_and_each_chat_stays_in_order() -> None:
+    chats = [ChannelId(1, f"alice@user{number}") for number in range(200)]
+    seqs: defaultdict[str, list[int]] = defaultdict(list)
+    waiting: list[asyncio.Event] = []
+    is_slow = True
+
+    async def deliver(batch: MessageBatch) -> None:
+        if is_slow:
+            waiting.append(answer := asyncio.Event())
+            await answer.wait()
+        for each in batch.messages:
+            seqs[each.channel_id].append(each.message_seq)
+
+    async with fed_plugin(deliver, ["hangs"]) as stack:
+        for chat in chats * 3:
+            await stack.client_sends(chat, "alice")
+        await until(lambda: len(waiting) == 16)
+        is_slow = False
+        for answer in waiting[1:]:
+            answer.set()
+        others = [chat.id for chat in chats if slot_of(chat.id, 16) != slot_of(CHAT.id, 16)]
+        await until(lambda: all(len(seqs[each]) == 3 for each in others))
+        followers = stack.node.states[0].followers
+        assert followers.positions == {"probe": 0}, "the next leader must repeat the hanging call"
+        waiting[0].set()
+        await until(lambda: followers.first > followers.last)
+    assert seqs == {CHAT.id: [1]} | {chat.id: [1, 2, 3] for chat in chats}
+
+
+async def test_a_restarted_plugin_does_not_get_again_what_it_accepted_behind_a_hanging_call() -> None:
+    calls: list[bytes] = []
+
+    async def deliver(batch: MessageBatch) -> None:
+        calls.extend(each.payload for each in batch.messages)
+        if calls == [b"hangs"]:
+            await asyncio.Event().wait()
+
+    stack, tracker = Stack(slot_count=1), PoisonTracker()
+    await stack.start()
+    await stack.execute(CHAT.id, SetFollowers(1, ["probe"]))
+    start = MessageFeeder(stack.node, "probe", deliver, lambda slot: True, tracker).run
+    task = asyncio.create_task(start(0))
+    await stack.client_sends(CHAT, "alice", b"hangs")
+    await until(lambda: calls == [b"hangs"])
+    await stack.client_sends(ChannelId(1, "alice@dave"), "alice", b"fine")
+    await until(lambda: b"fine" in calls)
+    await cancel_and_wait([task])
+    task = asyncio.create_task(start(0))
+    await until(lambda: stack.node.states[0].followers.positions == {"probe": 2})
+    await cancel_and_wait([task])
+    assert calls == [b"hangs", b"fine", b"hangs"]

@@ -21,14 +21,17 @@ from wukong.channel.integrations import plugins
 from wukong.channel.integrations.plugins import (
     ON_EACH_NODE,
     ON_ONE_NODE,
+    FollowerRecord,
     desired_followers,
+    find_records,
     follower_name,
     nodes_by_plugin,
-    pending_records,
+    pending_channels,
     plugins_of_node,
     table_version,
 )
 from wukong.channel.schema.ids import ChannelId
+from wukong.channel.state import State
 from wukong.constants import NO_PERSIST
 
 GROUP = ChannelId(2, "g")
@@ -44,6 +47,10 @@ def slot() -> Slot:
 def send(slot: Slot, *texts: str, flags: int = 0) -> None:
     for text in texts:
         assert slot.do(SendMessage(GROUP, False, "alice", text.encode(), flags=flags)).reason == 1
+
+
+def pending_records(state: State, name: str, *, after_id: int, limit: int) -> list[FollowerRecord]:
+    return find_records(state, [each for each, _ in pending_channels(state, name, after_id=after_id, limit=limit)])
 
 
 def pending_texts(slot: Slot, name: str, *, behind: int = 0, limit: int = 100) -> list[str]:

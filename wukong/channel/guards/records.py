@@ -72,9 +72,9 @@ def _add(state: State, records: ChangeRecords, record: Record) -> None:
     expired, queue = records.expired, records.queue
     state.put(row_keys.CHANGE_RECORD + seq_part(expired.count + len(queue)), encode(record))
     records.append(record)
-    first = expired.count
+    first, keys_limit = expired.count, GUARD_RECORD_KEYS * state.settings.slot_share
     # A record may also be from the future, after a wrong clock has been corrected.
-    while records.weight > GUARD_RECORD_KEYS or (
+    while records.weight > keys_limit or (
         abs(state.now_ms - queue[0].at_ms) > GUARD_RECORD_MS and expired.count < first + _AGED_PER_COMMAND
     ):
         state.delete(row_keys.CHANGE_RECORD + seq_part(expired.count))

@@ -4,7 +4,7 @@ from typing import Final
 
 from wukong.limits import KIB
 
-# Of each slot. A busy one adds fewer records until its cursors pass them.
+# Of each slot, times its `slot_share`. A busy one adds fewer records until its cursors pass them.
 IDS_LIMIT_COUNT: Final = 2_048
 VALUES_LIMIT_BYTES: Final = 256 * KIB
 
@@ -23,7 +23,7 @@ class WebhookTail:
         """By id. Callers only read it."""
         self._size_bytes = 0
 
-    def put(self, record_id: int, queue_number: int, value: bytes) -> None:
+    def put(self, record_id: int, queue_number: int, value: bytes, slot_share: int) -> None:
         """Copy a record that was added to the store or changed there."""
         if record_id <= self.after_id:
             return
@@ -31,7 +31,8 @@ class WebhookTail:
             self.drop(record_id)
         self.rows[record_id] = record_id, queue_number, value
         self._size_bytes += len(value)
-        while record_id - self.after_id > IDS_LIMIT_COUNT or self._size_bytes > VALUES_LIMIT_BYTES:
+        first_id, limit_bytes = record_id - IDS_LIMIT_COUNT * slot_share, VALUES_LIMIT_BYTES * slot_share
+        while self.after_id < first_id or self._size_bytes > limit_bytes:
             self.after_id += 1
             self.drop(self.after_id)
 

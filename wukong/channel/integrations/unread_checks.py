@@ -81,9 +81,11 @@ def _decode(state: State, key: bytes, end: bytes) -> UnreadCheck:
     return UnreadCheck(channel, int.from_bytes(key[_DUE], "big"), int.from_bytes(key[offset:], "big"), last_seq)
 
 
-def due_checks(state: State, now_s: int, *, limit: int) -> list[UnreadCheck]:
+def due_checks(state: State, now_s: int, *, after: UnreadCheck | None = None, limit: int) -> list[UnreadCheck]:
     """Read the slot's checks that are due, the oldest first."""
     begin, end = (row_keys.UNREAD_CHECK + seq_part(each) for each in (state.slot_row.next_check_s, now_s + 1))
+    if after is not None:
+        begin = _key(after.channel, after.due_s, after.first_seq) + b"\x00"
     return [_decode(state, *row) for row in state.scan(begin, end, limit=limit)] if begin < end else []
 
 
@@ -103,5 +105,8 @@ def delete_check(state: State, check: UnreadCheck) -> None:
         head.check_due_s = head.check_seq = 0
         state.put_head(part, head)
     begin = row_keys.UNREAD_CHECK + seq_part(state.slot_row.next_check_s)
+    # The scan from `begin` would pass all checks of this second that are deleted already.
+    if check.due_s == state.slot_row.next_check_s and state.scan(key, prefix_end(begin), limit=1):
+        return
     oldest = state.scan(begin, prefix_end(row_keys.UNREAD_CHECK), limit=1)
     state.slot_row.next_check_s = int.from_bytes(oldest[0][0][_DUE], "big") if oldest else 0

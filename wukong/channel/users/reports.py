@@ -104,7 +104,12 @@ def has_room_for(state: State, part: bytes, uid: str, *, is_call: bool) -> bool:
     Calls have only the limit of daily_limits.py, because users cannot close reports to make room."""
     if state.settings.format < FAIR_LIMITS_FORMAT:
         return shared_limits.has_room_for_report(state, part, uid, is_call=is_call)
-    return is_call or read_count(state, reporter_key(uid)) < MAX_OPEN_REPORTS_PER_USER
+    return is_call or read_count(state, reporter_key(uid)) < open_reports_limit(state)
+
+
+def open_reports_limit(state: State) -> int:
+    """How many open reports the back end may have made for one user in this slot."""
+    return MAX_OPEN_REPORTS_PER_USER * state.settings.slot_share
 
 
 def _add_to_tally(state: State, part: bytes, seq: int, message: Message | None) -> None:
