@@ -10,6 +10,7 @@ from aiohttp import web
 
 from tests.bots.environment import CHAT, LUNCH, SECRET, Answer, FakeProgram, bot_environment, said, stream, text
 from tests.pre_send_hooks.fake_hooks import FakeHookClient
+from tests.support.stack import add_running_nodes
 from tests.support.waiting import until
 from wukong.bots import service
 from wukong.bots.question import reply_client_msg_no
@@ -441,6 +442,26 @@ async def test_chats_are_answered_concurrently_and_each_in_order() -> None:
     assert 1 < most <= service.REQUESTS_LIMIT_COUNT
 
 
+async def test_the_only_leader_has_the_concurrent_requests_of_all_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "REQUESTS_LIMIT_COUNT", 2)
+    go_on = asyncio.Event()
+
+    async def answer(request: web.Request, question: dict[str, Any]) -> Answer:
+        await go_on.wait()
+        return await echo(request, question)
+
+    async with bot_environment(program := FakeProgram(answer)) as env:
+        for number in range(10):
+            if number == 5:
+                await program.asked(2)
+                add_running_nodes(env, 2)
+            await env.say(ChannelId(PERSON, person_id(f"user{number}", "helper")), "hi", f"user{number}")
+        await program.asked(6)
+        assert env.bots._bots["helper"].in_flight == 6
+        go_on.set()
+        await env.until_no_questions()
+
+
 class Plugins:
     def __init__(self) -> None:
         self.received: list[tuple[list[str], str]] = []
@@ -541,6 +562,7 @@ async def test_over_the_limit_the_oldest_questions_are_dropped(monkeypatch: pyte
         for number in range(100):
             await env.say(CHAT, str(number))
         await until(lambda: env.bots.counts["dropped"] > 0)
+        assert env.bots.counts["dropped"] > 20, "one of four slots keeps four times the limit"
 
 
 async def test_the_stored_queue_is_limited_while_the_one_in_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -23,6 +23,7 @@ from wukong.node.compaction import Compactor
 from wukong.node.purge import Purger
 from wukong.store.generations import META_PREFIX
 from wukong.store.rocks import RocksStore
+from wukong.store.stale_ranges import StaleRanges
 from wukong.util.tasks import cancel_and_wait
 
 GROUP = ChannelId(2, "lunch")
@@ -233,3 +234,26 @@ async def test_the_rows_that_a_snapshot_replaces_are_purged(env: Environment) ->
     assert env.has_secret()
     await env.pass_deadline()
     assert not env.has_secret()
+
+
+async def test_an_interrupted_compaction_of_a_whole_slot_keeps_its_progress(
+    env: Environment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await env.fill(40)
+    env.store.compact(b"", META_PREFIX)
+    monkeypatch.setattr(compaction, "_BATCH_BYTES", 1)
+    env.stale.add_all(2)
+    all_bytes = env.store.table_files().overlapping_bytes(env.stale.ranges)
+    compact = env.store.compact
+
+    def fail_halfway(start: bytes, end: bytes) -> None:
+        if env.compactor.remaining_bytes < all_bytes * 0.6:
+            raise OSError("the node stops")
+        compact(start, end)
+
+    monkeypatch.setattr(env.store, "compact", fail_halfway)
+    with pytest.raises(OSError, match="stops"):
+        await env.compactor.compact()
+    stored = StaleRanges(env.store, META_PREFIX).ranges
+    assert stored == env.stale.ranges
+    assert 0.2 < env.store.table_files().overlapping_bytes(stored) / all_bytes < 0.7

@@ -9,6 +9,7 @@ import pytest
 from tests.channel.slot import Slot
 from tests.support.waiting import until
 from wukong.channel.commands import AdvanceWebhooks, PutChannel, SendMessage
+from wukong.channel.integrations import webhooks
 from wukong.channel.integrations.webhooks import NOTIFY, ROWS_PER_COMMAND, cursor
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
@@ -28,9 +29,9 @@ class Replica:
         for number in range(messages):
             self.slot_.do(SendMessage(GROUP, False, "a", b"x", f"n{number}"))
         self.states = [self.slot_.state]
-        self.proposed: list[tuple[Any, Callable[[Reply | None], None]]] = []
+        self.proposed: list[tuple[Any, Callable[[Reply | None], object]]] = []
 
-    def propose_unchecked(self, slot: int, command: Any, on_reply: Callable[[Reply | None], None]) -> None:
+    def propose_unchecked(self, slot: int, command: Any, on_reply: Callable[[Reply | None], object] = id) -> None:
         self.proposed.append((command, on_reply))
 
     def settle(self, known: bool = True) -> None:
@@ -85,3 +86,17 @@ async def test_a_position_with_an_unknown_outcome_is_proposed_again(monkeypatch:
     moved.close()
     await asyncio.sleep(0.05)
     assert upto(replica) == []
+
+
+async def test_a_single_slot_that_is_behind_gets_several_commands_at_a_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(webhooks, "ROWS_PER_COMMAND", 8)
+    replica = Replica(40)
+    Cursors(replica, lambda kind: 0).advance(0, NOTIFY, 40)  # type: ignore[arg-type]
+    rounds = []
+    while replica.proposed:
+        rounds.append(len(replica.proposed))
+        for _ in range(rounds[-1]):
+            replica.settle()
+    assert (rounds, cursor(replica.states[0], NOTIFY)) == ([1, 16, 3], 40)

@@ -15,6 +15,7 @@ from tests.webhook.conftest import Make
 from wukong.channel.integrations.dead_letters import list_dead_letters
 from wukong.channel.integrations.webhooks import EVENT_NAMES
 from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.webhook.queues import TRUSTED, EventQueue, SlotQueues
 from wukong.webhook.transport import Outcome
 
 CHATS = 12
@@ -93,3 +94,16 @@ async def test_all_accepted_events_are_delivered_in_order_whatever_the_back_end_
         delivered = list(dict.fromkeys(main.seqs(uid, event)))
         wanted = [seq for seq in range(1, count + 1) if (uid, seq) not in main.bad]
         assert (delivered if event == NOTIFY else sorted(delivered)) == wanted, uid
+
+
+def test_an_event_that_keeps_failing_does_not_keep_the_queues_of_later_ones_in_memory() -> None:
+    slot_queues = SlotQueues(0)
+    for event_id in range(1, 5_000):
+        queue = slot_queues.queues[str(event_id)] = EventQueue(slot_queues, str(event_id), TRUSTED, True)
+        queue.unsent_ids.append(event_id)
+        slot_queues.update_first(queue)
+        if event_id != 10:
+            queue.unsent_ids.pop()
+            slot_queues.update_first(slot_queues.queues.pop(queue.key))
+    assert slot_queues.done_upto == 9
+    assert len(slot_queues._firsts) < 1_100

@@ -20,6 +20,7 @@ from wukong.channel.commands import (
     EraseMessages,
     OpenSession,
     PutChannel,
+    RecordOnlineRecipients,
     RemoveMembers,
     SendMessage,
     SetChat,
@@ -28,7 +29,7 @@ from wukong.channel.commands import (
     SetToken,
 )
 from wukong.channel.integrations.webhooks import OFFLINE, pending_records
-from wukong.channel.schema.ids import ChannelId, stored_channel
+from wukong.channel.schema.ids import ChannelId, person_id, stored_channel
 from wukong.webhook import cursors, dispatcher, offline_messages
 
 PAIR = stored_channel("a", 1, "b")
@@ -227,3 +228,16 @@ async def test_a_new_leader_does_not_name_a_user_who_was_online_until_a_crash(
     await main.until(lambda: len(main.items(ONLINE_EVENT)) == 2)
     await env.until_delivered()
     assert main.seqs("b", OFFLINE_EVENT) == named_seqs
+
+
+async def test_waiting_events_share_the_commands_that_store_who_was_online(make: Make) -> None:
+    env = await make(main := FakeBackEnd()).start(**SETTINGS, token_auth_on=True)
+    main.free.clear()
+    uids = [uid for number in range(80) if env.node.slot(person_id("a", uid := f"u{number}")) == env.node.slot(PAIR.id)]
+    for session, uid in enumerate(uids[::2], 1):
+        await env.connect_master_device(uid, session)
+    await env.send_together(env.send(ChannelId(1, person_id("a", uid))) for uid in ["b", *uids[:8]])
+    await until(lambda: None not in recorded_online(env))
+    assert recorded_online(env) == [[], *[uids[:8:2], []] * 4]
+    assert env.commands(RecordOnlineRecipients) == 2
+    main.free.set()

@@ -16,6 +16,7 @@ from wukong.channel.integrations import bot_queue
 from wukong.channel.integrations.unread_checks import due_checks
 from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import MAX_STRING_BYTES
+from wukong.webhook import unread_checker
 from wukong.webhook.transport import Outcome
 
 pytestmark = pytest.mark.slow
@@ -269,3 +270,11 @@ async def test_a_group_of_200_with_the_longest_ids_gets_its_events(site: Site, i
         await site.post("/channel/subscriber_add", **chat, subscribers=members[start : start + 2])
     await site.say(**chat)
     assert [uid for uid, _ in await site.events()] == members
+
+
+async def test_a_round_reads_each_due_check_once_in_several_pages(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(unread_checker, "_CHECKS_PER_READ", 2)
+    for number in range(40):
+        await site.say(channel_id=f"u{number:02}", channel_type=1)
+    assert await site.events("uid") == [(f"u{number:02}",) for number in range(40)]
+    assert site.env.commands(AddUnreadEvents) == 40

@@ -25,6 +25,13 @@ class RequestLimit:
     def count(self) -> int:
         return min(int(self._limit), self._max_count)
 
+    def set_max_count(self, max_count: int) -> None:
+        """Change the highest limit. A program that is not overloaded gets it at once."""
+        if max_count != self._max_count:
+            if self._limit >= self._max_count:
+                self._limit = max_count
+            self._max_count = max_count
+
     def record_refusal(self, others_count: int) -> None:
         """Allow only as many requests as the program is still working on."""
         self._lower(min(self.count - 1, others_count), step_count=1)

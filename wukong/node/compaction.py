@@ -30,6 +30,7 @@ REWRITE_RATIO: Final = 10
 DELAY_S: Final = 2.0
 RETRY_S: Final = 60.0
 _BATCH_BYTES: Final = GIB
+_PARTS_COUNT: Final = 16
 
 
 class Compactor:
@@ -87,6 +88,7 @@ class Compactor:
     async def compact(self) -> None:
         """Rewrite the ranges of all deletions that are applied now. Raises OSError or DataError."""
         async with self._compacting:
+            self._divide_large_ranges()
             ranges, deleted_bytes = list(self._stale.ranges), self._deleted_bytes
             await self._node.wait_until_written()
             # This deletes RocksDB's write-ahead log, which has the old rows too.
@@ -100,6 +102,12 @@ class Compactor:
                 del ranges[: len(batch)]
             self._deleted_bytes -= deleted_bytes
             self._worthwhile_bytes, self.remaining_bytes = MIN_BYTES, 0
+
+    def _divide_large_ranges(self) -> None:
+        """Divide the ranges into parts, so that the progress shows, and a restart repeats only one part."""
+        files, ranges = self._store.table_files(), self._stale.ranges
+        part_bytes = max(_BATCH_BYTES, files.overlapping_bytes(ranges) // _PARTS_COUNT)
+        self._stale.divide([start for each in ranges for start, _ in files.split(*each, part_bytes)])
 
 
 def _first_batch(ranges: list[KeyRange], files: TableFiles) -> list[KeyRange]:

@@ -9,10 +9,12 @@ from wukong.channel.commands import Command, ContinueReplacement
 from wukong.channel.schema.effects import Propagate
 from wukong.channel.schema.replies import Reply
 from wukong.channel.state import State
+from wukong.limits import slot_share
 from wukong.node.proposals.proposal_queue import OnReply
 
 # Interval at which outboxes are checked for copies that are still pending since the last check.
 SWEEP_S = 5.0
+_COPIES_PER_SWEEP = 1_000
 # Upper limit of a pause. A step that took longer was delayed by other work.
 PAUSE_LIMIT_S = 0.01
 
@@ -66,6 +68,7 @@ class LeaderTasks:
         self._previously_pending: dict[int, set[int]] = {}
         self._checked_outboxes_at = 0.0
         self._replacing_slot: int | None = None  # slot with a slice in progress, or the last one
+        self._replaced_keys: dict[int, bytes] = {}  # by slot, the list that has had the last slice
         self._limiter: DutyCycleLimiter | None = None  # measures the slice in progress
         self._timer: asyncio.TimerHandle | None = None
 
@@ -92,10 +95,11 @@ class LeaderTasks:
         """As leader, copy changes that are stuck in a slot's outbox to other slots, at start and every few seconds.
 
         Stuck ones were already there at the previous call. at_once: propagate all of them."""
+        limit = _COPIES_PER_SWEEP * slot_share(len(self._states))
         previously_pending, self._previously_pending = self._previously_pending, {}
         for slot, state in enumerate(self._states):
             if self._leaders[slot] == self._node_id:
-                pending = copies.pending_copies(state, limit=None if at_once else 1_000)
+                pending = copies.pending_copies(state, limit=None if at_once else limit)
                 self._previously_pending[slot] = {effect.outbox_id for effect in pending}
                 for effect in pending:
                     if at_once or effect.outbox_id in previously_pending.get(slot, ()):
@@ -111,9 +115,10 @@ class LeaderTasks:
             if (rows := self._states[slot].replacements) and self._leaders[slot] == self._node_id:
                 self._replacing_slot = slot
                 self._limiter = DutyCycleLimiter(self._applied_commands)
-                self._propose(
-                    slot, ContinueReplacement(next(iter(rows))), partial(self._handle_reply, slot, self._limiter)
-                )
+                # The lists take turns, so that a very long one delays no other.
+                last = self._replaced_keys.get(slot, b"")
+                key = self._replaced_keys[slot] = min((each for each in rows if each > last), default=min(rows))
+                self._propose(slot, ContinueReplacement(key), partial(self._handle_reply, slot, self._limiter))
                 return
 
     def _handle_reply(self, slot: int, limiter: DutyCycleLimiter, reply: Reply | None) -> None:

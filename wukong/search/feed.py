@@ -37,7 +37,7 @@ from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
 from wukong.channel.shapes import stream_text
 from wukong.constants import SETTING_STREAM
-from wukong.limits import KIB, MIB, SECOND_MS
+from wukong.limits import KIB, MIB, SECOND_MS, slot_share
 from wukong.node.node import Node
 from wukong.search.keys import channel_from_key, index_key, message_order
 from wukong.search.messages import (
@@ -117,8 +117,10 @@ class IndexFeed:
 
     @property
     def complete_ratio(self) -> float:
-        """Share of slots that are up to date. All channels that are behind count as one slot."""
-        return max(0, self._scan_positions.count(_ALL) - bool(self._behind)) / len(self._scan_positions)
+        """Share of slots that are up to date. All channels that are behind count as one of at least 16 slots."""
+        slot_count = len(self._scan_positions)
+        behind_slots = bool(self._behind) / slot_share(slot_count)
+        return max(0, self._scan_positions.count(_ALL) - behind_slots) / slot_count
 
     # -- changes, reported while the log is applied --
 

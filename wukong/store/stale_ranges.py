@@ -9,7 +9,7 @@ their order, so no crash keeps the deletion and loses its range.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from operator import attrgetter
 from typing import Final, NamedTuple
@@ -53,7 +53,7 @@ class StaleRanges:
             self._store.write({self._tracked_key: b""})
 
     def add_all(self, slot_count: int) -> None:
-        """Record all generations of all slots. Each slot gets its own range, so that a restart repeats only one."""
+        """Record all generations of all slots."""
         for slot in range(slot_count):
             self.add(slot.to_bytes(2, "big"), (slot + 1).to_bytes(2, "big"))
 
@@ -73,6 +73,15 @@ class StaleRanges:
             self._store.write({self._prefix + each.start: None for each in merged} | {self._prefix + start: end})
         # Always a new object, by which `remove` notices deletions that its compaction may have missed.
         self.ranges[first:stop] = [KeyRange(start, end)]
+
+    def divide(self, keys: Iterable[bytes]) -> None:
+        """Divide the ranges at these keys, so that `remove` can record the progress within a large one."""
+        for key in (each[:_KEY_LIMIT_BYTES] for each in keys):
+            at = bisect_right(self.ranges, key, key=attrgetter("end"))
+            if at < len(self.ranges) and self.ranges[at].start < key:
+                start, end = self.ranges[at]
+                self._store.write({self._prefix + start: key, self._prefix + key: end})
+                self.ranges[at : at + 1] = KeyRange(start, key), KeyRange(key, end)
 
     def remove(self, compacted: list[KeyRange]) -> None:
         """Forget items of `ranges` after their compaction, unless they have got further deletions meanwhile."""

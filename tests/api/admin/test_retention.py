@@ -301,15 +301,15 @@ async def test_an_error_in_one_slot_does_not_stop_the_background_job(
     stack, work = api.stack, api.stack.use_cases.retention
     await write(api, 5)
     await keep(api, count=1)
-    whole = ChannelRun.in_slot
+    whole = ChannelRun.in_whole_slot
     broken = (stack.node.slot("g") - 1) % stack.node.slot_count
 
-    async def fail_in_one_slot(run: ChannelRun, position: RunPosition) -> object:
-        if position.slot == broken:
+    async def fail_in_one_slot(run: ChannelRun, slot: int, parallel_count: int) -> None:
+        if slot == broken:
             raise RuntimeError("boom")
-        return await whole(run, position)
+        await whole(run, slot, parallel_count)
 
-    monkeypatch.setattr(ChannelRun, "in_slot", fail_in_one_slot)
+    monkeypatch.setattr(ChannelRun, "in_whole_slot", fail_in_one_slot)
     running = asyncio.create_task(work.run_periodically(0.01))
     try:
         await until(lambda: stack.commands(TrimMessages) > 0 and "boom" in caplog.text)

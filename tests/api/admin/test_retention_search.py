@@ -12,7 +12,8 @@ from tests.api.calls import Api
 from tests.api.retention_calls import G, keep, keep_type, run, write
 from tests.support.clock import START_MS, FakeClock
 from tests.support.seeds import seeds
-from tests.support.stack import Stack
+from tests.support.stack import Stack, add_running_nodes
+from tests.support.waiting import run_pending, until
 from wukong.api.admin import retention_runs, retention_search
 from wukong.api.admin.log_sizes import LogSizes
 from wukong.api.data import channel_runs
@@ -186,3 +187,27 @@ async def test_the_job_pauses_in_proportion_to_its_search_until_a_default_change
     finally:
         job.cancel()
     assert [began - ended for ended, began in zip(ended_s[:3], began_s[1:4], strict=True)] == [pause_s, pause_s, 600]
+
+
+async def test_the_only_leader_of_three_nodes_deletes_in_three_channels_at_a_time(
+    api: Api, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runs, begun, go_on = api.stack.use_cases.retention, [], asyncio.Event()
+
+    async def find(*_: object) -> AsyncIterator[tuple[list[ChannelId], bytes]]:
+        yield [ChannelId(2, f"g{number}") for number in range(5)], b""
+
+    async def retire(_: object, channel: ChannelId, __: object) -> tuple[int, None]:
+        begun.append(channel)
+        await go_on.wait()
+        return 1, None
+
+    monkeypatch.setattr(retention_runs, "find_due_channels", find)
+    monkeypatch.setattr(runs, "_retire_channel", retire)
+    add_running_nodes(api.stack, 2)
+    job = asyncio.create_task(runs._run_pass())
+    await until(lambda: begun)
+    await run_pending()
+    assert len(begun) == 3
+    go_on.set()
+    await job

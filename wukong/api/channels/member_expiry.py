@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Callable
+from itertools import batched
 
 from wukong.api.data.slots import Slots, chunks
 from wukong.channel.commands import ExpireMembers
@@ -18,12 +19,13 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.users.presence import last_session_end
 from wukong.errors import RequestRefused, Unavailable
 from wukong.limits import LIST_SLICE_ROWS, MAX_CLOCK_AHEAD_MS, SECOND_MS
+from wukong.util.tasks import run_in_parallel
 from wukong.util.work_queue import PacedSlice, TimeSlice
 
 log = logging.getLogger(__name__)
 
 DUE_LIMIT_COUNT = 200_000
-"""Members whose end is planned at once. Further ones are found by the next scan."""
+"""Members whose end is planned at once, per node. Further ones are found by the next scan."""
 
 _STEP_S = 1.0
 _PAGE_ROWS = 50
@@ -64,18 +66,17 @@ class MemberExpiry:
         for second in sorted(self._due):
             if second * SECOND_MS > self._slots.now_ms:
                 break
-            found = self._due.pop(second)
-            for start in range(0, len(found), LIST_SLICE_ROWS):
-                await self._remove(found[start : start + LIST_SLICE_ROWS])
+            slices = map(list, batched(self._due.pop(second), LIST_SLICE_ROWS))
+            await run_in_parallel(self._remove, slices, self._slots.scale_by_led_share(1))
 
     async def _scan(self, led: list[int]) -> None:
         """Plan the end of all members whose time is up before the next scan."""
         self._scanned_ms, self._scanned_slots = self._slots.now_ms, led
         self._due.clear()
-        pace, count = PacedSlice(), 0
+        pace, count, limit = PacedSlice(), 0, self._slots.scale_by_led_share(DUE_LIMIT_COUNT)
         for slot in led:
             start = b""
-            while count < DUE_LIMIT_COUNT:
+            while count < limit:
                 page, start = temporary_members(self._slots.local_slot_state(slot), start=start, limit=_PAGE_ROWS)
                 for member in page:
                     due_ms = self._due_ms(member)

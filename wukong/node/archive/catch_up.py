@@ -70,6 +70,8 @@ class _Transfer:
     answered: asyncio.Event = field(default_factory=asyncio.Event)
     last_index: int = 0
     """Where the last answer ends; 0 if it had no entries."""
+    pulled_after: int = 0
+    """Where that answer begins."""
     entries: int = 0
     bytes: int = 0
 
@@ -129,15 +131,17 @@ class EntryReceiver:
             log.info("slot %d: got %d entries from the log archive of node %d", slot, transfer.entries, transfer.node)
 
     async def _pull_chunk(self, slot: int, transfer: _Transfer) -> bool:
-        """Request the next entries, and wait until they are applied. False if there are none. Raises TimeoutError."""
-        committed = self._runtime.commit_index(slot)
+        """Request the next chunk while the last one is applied. False if there is none. Raises TimeoutError."""
+        after = max(self._runtime.commit_index(slot), transfer.last_index)
         async with asyncio.timeout(_TIMEOUT_S):
-            # An earlier transfer may have timed out because applying is paused.
-            await self._wait_until_applied(slot, committed)
+            # Before the first chunk too, because an earlier transfer may have timed out while applying is paused.
+            await self._wait_until_applied(slot, transfer.pulled_after or after)
+            transfer.pulled_after = after
             transfer.answered.clear()
-            self._send(transfer.node, slot, encode(PullEntries(transfer.offer.id, transfer.offer.term, committed)))
+            self._send(transfer.node, slot, encode(PullEntries(transfer.offer.id, transfer.offer.term, after)))
             await transfer.answered.wait()
-            await self._wait_until_applied(slot, transfer.last_index)
+            if not transfer.last_index:
+                await self._wait_until_applied(slot, after)
         return transfer.last_index > 0
 
     async def _wait_until_applied(self, slot: int, index: int) -> None:
