@@ -122,6 +122,16 @@ def test_a_running_node_is_refused_and_none_can_start_during_the_backup(tmp_path
     DataDir(directory, node_id=1, slot_count=SLOTS).close()
 
 
+def test_a_node_json_with_too_few_slots_is_refused_even_if_the_log_is_damaged(tmp_path: Path) -> None:
+    directory = data_of(tmp_path, 1, messages=1)
+    facts = json.loads((directory / "node.json").read_text())
+    (directory / "node.json").write_text(json.dumps(facts | {"slot_count": 1, "members": [[1, facts["disk"]]]}))
+    for segment in directory.glob("wal/*.wal"):
+        segment.write_bytes(b"x" + segment.read_bytes()[1:])
+    with pytest.raises(DataError, match=r"has more slots than node\.json specifies"):
+        offline.back_up_directories(tmp_path / "backups", [directory])
+
+
 def test_a_folder_without_data_is_refused_with_advice(tmp_path: Path) -> None:
     with pytest.raises(DataError, match="`dataDir`"):
         offline.back_up_directories(tmp_path / "backups", [tmp_path])

@@ -19,7 +19,7 @@ from wukong.raft.log import FIRST_INDEX, Entry, GroupLog, Member, Snapshot
 from wukong.raft.rawnode import start_index
 from wukong.raft.wal import Wal
 from wukong.store.datadir import DataDirInfo, check_log_exists, prevent_server_start, read_info
-from wukong.store.generations import current_prefixes
+from wukong.store.generations import META_PREFIX, current_prefixes, slot_prefix
 from wukong.store.overlay import Overlay
 from wukong.store.rocks import REPAIR_ADVICE, RocksStore, open_read_only
 from wukong.util import paths
@@ -210,4 +210,10 @@ def open_database(log: DiskLog, stack: ExitStack) -> Disk:
     if not paths.exists(path := log.path / "store"):
         raise DataError(f"{path} is missing. {REPAIR_ADVICE}")
     store = stack.enter_context(open_read_only(path))
+    # An operator may have written node.json, and a damaged log doesn't show the right number.
+    if store.scan(slot_prefix(log.info.slot_count, 0), META_PREFIX, limit=1):
+        raise DataError(
+            f"{path} has more slots than node.json specifies. Set slot_count in that file to the server's number of "
+            "slots, which is 16 by default for data that was created before version 0.17"
+        )
     return Disk(**vars(log), store=store, prefixes=current_prefixes(store, log.info.slot_count))

@@ -244,12 +244,14 @@ def test_a_single_server_whose_node_json_is_lost_loses_no_change(site: Site, has
     site.node.kill()
     (site.node.data_dir / "node.json").unlink()
     assert "Recover without node.json" in site.shell('wukong backup /backups --data "$DATA"', succeeds=False)
-    values = {":16,": ":2,"}
+    values = {}
     if has_backups:
         (values["1f3a9c2e5b7d4086"],) = re.findall(r"Cluster (\w+)", site.shell("wukong backup list /backups"))
     else:
         site.shell("rm -r /backups && mkdir /backups")
-    site.follow("Recover without node.json", **values)
+    with pytest.raises(AssertionError, match="set slot_count in that file to 2"):
+        site.follow("Recover without node.json", **values)
+    site.follow("Recover without node.json", **values, **{'"slot_count":1,': '"slot_count":2,'})
     site.follow("Recover a single server", first_block=1)
     assert site.payloads() == site.before
     site.shell("wukong backup job /backups")
@@ -267,8 +269,7 @@ def test_a_rehearsal_serves_the_messages_without_a_configuration(site: Site, tmp
     with sandbox(tmp_path / "rehearsal", free_base_port(1, ports_of(""))) as place:
         shutil.copytree(site.folder / "backups", place.folder / "backups")
         place.do(Block("sh", ("run",), restore, block.line, ("Restored 4 files",)))
-        # Only the test's server has so few slots.
-        place.do(Block("sh", ("serve",), f"WK_WUKONG_SLOTCOUNT=2 {serve}", block.line, ("ready: ",)))
+        place.do(Block("sh", ("serve",), serve, block.line, ("ready: ",)))
         query = json.dumps(CHATS[0] | {"login_uid": "alice", "limit": 10})
         read = f"curl -s http://127.0.0.1:5001/channel/messagesync -d '{query}'"
         place.do(Block("sh", ("run",), read, block.line, ('"message_seq":2',)))
