@@ -41,8 +41,8 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.node }} sees no leader for {{ $value | humanize }} slots"
-          what: "Requests for the channels and users in these slots fail with 503. Check that a majority of the nodes are running and can reach each other."
+          summary: "{{ $labels.node }} sees no leader for {{ $value | humanize }} slot{{ if gt $value 1.0 }}s{{ end }}"
+          what: "Requests for the channels and users in a slot without a leader fail with 503. Check that a majority of the nodes are running and can reach each other."
 
       # Errors in `wukong cluster status` that no other alert covers. Each node reports those of the whole cluster.
       # NodeDown covers a node that is away, unless Prometheus has lost its target, as when a container's name is gone.

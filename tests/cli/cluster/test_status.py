@@ -8,7 +8,7 @@ LED = slot_status(0, 1, ALL)
 
 
 def test_healthy_cluster_tolerates_a_failure() -> None:
-    assert summary(healthy_cluster()).endswith("3 nodes, 3 vote in all of 4 slots; can tolerate 1 node failure.")
+    assert summary(healthy_cluster()).endswith("3 nodes, 3 voters, 4 slots; can tolerate 1 node failure.")
 
 
 def test_a_removed_node_that_is_still_listed_is_not_counted() -> None:

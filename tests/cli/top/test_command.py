@@ -12,7 +12,7 @@ def test_once_as_json(node: ServerProcess, wukong: RunWukong) -> None:
     (row,) = json_output(wukong("top", "--once", "--json", "--api", node.http_url))["nodes"]
     assert (row["node"], row["state"], row["why"]) == (1001, "ok", "")
     assert row["send_per_s"] == 0
-    assert row["leads"] == 16
+    assert row["leads"] == 1
     # The node must have all metrics that the command reads.
     assert [name for name, value in row.items() if value is None and name != "fsync_p99_ms"] == []
 
@@ -21,7 +21,7 @@ def test_once_as_text(node: ServerProcess, wukong: RunWukong) -> None:
     result = wukong("top", "--once", "--api", node.http_url)
     assert result.exit_code == 0
     assert "1 of 1 node ok" in result.stdout
-    assert "all slots have leaders" in result.stdout
+    assert "node 1001 leads" in result.stdout
 
 
 def test_unreachable_node_is_shown(node: ServerProcess, wukong: RunWukong, unused_address: str) -> None:

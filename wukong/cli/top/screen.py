@@ -71,7 +71,9 @@ def _headline(view: View, width: int) -> Text:
     slots = status.slots if status is not None else []
     leaderless_count = sum(not slot.leader for slot in slots)
     parts = [view.time_of_day, f"{healthy_count} of {format_count(len(rows), 'node')} ok"]
-    if slots:
+    if len(slots) == 1:
+        parts.append(f"node {slots[0].leader} leads" if slots[0].leader else "no leader")
+    elif slots:
         leaders = (
             f"{leaderless_count} of {len(slots)} slots without leader" if leaderless_count else "all slots have leaders"
         )

@@ -73,7 +73,7 @@ export function Cluster({ isAdmin }) {
   if (!status) return html`<${Notice} tone="bad">${overview.error || t("The cluster's status is not available")}<//>`;
   const candidates = status.nodes.filter((node) => node.state === "voter" && !(node.id in unreachable)).map((node) => node.id);
   const unhealthy = status.slots.filter((slot) => !isHealthy(slot, unreachable));
-  const canCollapse = phone.matches && unhealthy.length < status.slots.length;
+  const canCollapse = phone.matches && status.slots.length > 1 && unhealthy.length < status.slots.length;
   const slots = canCollapse && !isExpanded ? unhealthy : status.slots;
   return html`
     ${status.job && html`<${Notice} tone="warn">${t("In progress: {text}", { text: status.job })}<//>`}
