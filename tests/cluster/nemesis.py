@@ -29,7 +29,7 @@ import psutil
 from tests.cluster.front_faults import FRONT_FAULTS
 from tests.cluster.journal import Journal, RoomHistory, check, find_ghost_sessions
 from tests.cluster.load import Load, Person
-from tests.support.cluster import ClusterProcesses, NodeProcess, merged
+from tests.support.cluster import SLOT_COUNT, ClusterProcesses, NodeProcess, merged
 from tests.support.http import NO_ANSWER, ApiError
 from tests.support.proxy import STALL, SWALLOW
 from tests.support.waiting import until
@@ -502,6 +502,7 @@ async def run(
     seed: int,
     *,
     nodes: int = 3,
+    slots: int = SLOT_COUNT,
     workers: int = 0,
     fronts: int = 0,
     keep_going: bool = False,
@@ -509,7 +510,7 @@ async def run(
 ) -> Nemesis:
     """Run one cycle per fault name. report: called after each cycle. Ends at the first violation, unless keep_going is
     set."""
-    settings = merged(SETTINGS, {"wukong": {"workers": workers}})
+    settings = merged(SETTINGS, {"wukong": {"slotCount": slots, "workers": workers}})
     cluster = ClusterProcesses(directory, nodes, settings, secret=unique("a-secret-of-the-test"), fronts=fronts)
     nemesis = Nemesis(cluster, random.Random(seed))
     try:
@@ -540,6 +541,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Break a cluster under load, again and again, and look for losses.")
     parser.add_argument("--cycles", type=int, default=200)
     parser.add_argument("--nodes", type=int, choices=(1, 3), default=3)
+    parser.add_argument("--slots", type=int, default=SLOT_COUNT)
     parser.add_argument("--workers", type=int, default=0, help="workers of each node, and their faults")
     parser.add_argument("--fronts", type=int, default=0, help="where all clients connect then, and their faults")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
@@ -568,6 +570,7 @@ def main() -> int:
             names,
             options.seed,
             nodes=options.nodes,
+            slots=options.slots,
             workers=options.workers,
             fronts=options.fronts,
             keep_going=options.keep_going,

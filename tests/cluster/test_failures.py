@@ -15,7 +15,7 @@ import pytest
 
 from tests.scenarios.conftest import Clients, open_clients
 from tests.scenarios.room import Room, lead, room_in_slot, unread_seqs
-from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
+from tests.support.cluster import ClusterProcesses, NodeProcess, merged, running_cluster
 from tests.support.http import NO_ANSWER, Api, ApiError, open_api
 from tests.support.waiting import until
 from tests.support.wire import PERSON, SUCCESS, Client, Unanswered, fence, unique
@@ -28,14 +28,14 @@ from wukong.store.rocks import RocksStore
 
 SETTINGS: dict[str, Any] = {
     "cluster": {"reqTimeout": "3s"},
-    "wukong": {"slotCount": 16, "membersPerCommand": 100, "logTrimBytes": "2MiB", "logRetainedBytes": "1MiB"},
+    "wukong": {"membersPerCommand": 100, "logTrimBytes": "2MiB", "logRetainedBytes": "1MiB"},
 }
-# A smaller limit for what all slots together keep in the log for nodes that have just left.
+# A smaller limit for what the slots keep in the log for nodes that have just left.
 BEFORE = """
 from msgspec.structs import replace
 from wukong.raft.config import RaftConfig
 real = RaftConfig.of
-RaftConfig.of = lambda *arguments: replace(real(*arguments), pinned_bytes=32 << 20)
+RaftConfig.of = lambda config, slot_count: replace(real(config, slot_count), pinned_bytes=slot_count * (2 << 20))
 """
 # Upper limit that reveals a hang. Benchmarks measure the speed.
 WITHIN_S = 60.0
@@ -43,9 +43,12 @@ WITHIN_S = 60.0
 LARGE_BYTES, LARGE_COUNT = 500_000, 12
 
 
-@pytest.fixture(scope="module")
-def running(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    with running_cluster(tmp_path_factory.mktemp("cluster"), settings=SETTINGS, before=BEFORE) as cluster:
+@pytest.fixture(scope="module", params=[1, 16], ids=["1 slot", "16 slots"])
+def running(
+    request: pytest.FixtureRequest, starts_cluster: None, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[ClusterProcesses]:
+    settings = merged(SETTINGS, {"wukong": {"slotCount": request.param}})
+    with running_cluster(tmp_path_factory.mktemp("cluster"), settings=settings, before=BEFORE) as cluster:
         yield cluster
         assert cluster.complaints() == []
 
@@ -262,7 +265,7 @@ async def test_a_follower_that_catches_up_in_one_batch_has_the_same_list(
 ) -> None:
     first, second, late = cluster
     async with api_of(cluster, first, second) as api:
-        room = room_in_slot(cluster, api, 1)
+        room = room_in_slot(cluster, api, slot := 1 % cluster.slot_count)
         uids = [unique("u") for _ in range(60)]
         await room.create(uids[:20])
         await asyncio.to_thread(late.kill)
@@ -274,7 +277,7 @@ async def test_a_follower_that_catches_up_in_one_batch_has_the_same_list(
             await api.send("back-end", room.id, b"between")
             await room.reset(*uids[start : start + 5], uids[-1])
         await again(cluster, late)
-        await lead(cluster, 1, late.node_id)
+        await lead(cluster, slot, late.node_id)
         sender = await clients.connect(unique("a"), to=first)
         watching = [await clients.connect(uid, to=late) for uid in (uids[0], uids[50], uids[-1])]
         await room.add(sender.uid)
@@ -289,13 +292,13 @@ async def test_a_node_that_was_away_gets_archived_entries_or_else_a_snapshot(
 ) -> None:
     late, *left = random.sample(list(cluster), 3)
     async with api_of(cluster, *left) as api:
-        room = room_in_slot(cluster, api, 3)
+        room = room_in_slot(cluster, api, slot := 3 % cluster.slot_count)
         waiting = await clients.connect(unique("u"), to=left[0])
         await room.create(["a", waiting.uid])
         await asyncio.to_thread(late.kill)
-        snapshots = generation(late, 3)
+        snapshots = generation(late, slot)
         await until_it_works(lambda: api.members(room.id))
-        known_index = max(node.slots()[3].applied for node in left)
+        known_index = max(node.slots()[slot].applied for node in left)
         gate = asyncio.Semaphore(4)
 
         async def write(number: int) -> None:
@@ -307,8 +310,8 @@ async def test_a_node_that_was_away_gets_archived_entries_or_else_a_snapshot(
         added = unique("added")
         await room.add(added)
         # The nodes trim their logs in the background, after a flush of the store.
-        await until(lambda: all(archived_index(node, 3) > known_index for node in left))
-        for path in (path for node in left for path in node.data_dir.glob("archive/003-*") if is_damaged):
+        await until(lambda: all(archived_index(node, slot) > known_index for node in left))
+        for path in (path for node in left for path in node.data_dir.glob(f"archive/{slot:03d}-*") if is_damaged):
             path.write_bytes(path.read_bytes()[::-1])
         await again(cluster, late)
         async with api_of(cluster, late) as node_api:
@@ -316,15 +319,15 @@ async def test_a_node_that_was_away_gets_archived_entries_or_else_a_snapshot(
             stored = await node_api.history(waiting.uid, room.id)
             assert [each["message_seq"] for each in stored] == list(range(1, LARGE_COUNT + 1))
         # It also uses the list as leader.
-        await lead(cluster, 3, late.node_id)
+        await lead(cluster, slot, late.node_id)
         receiver = await clients.connect(added, to=late)
         await api.send("a", room.id, b"after the snapshot")
         await receiver.until_received(1, WITHIN_S)
         await waiting.until_received(LARGE_COUNT + 1, WITHIN_S)
         receiver.leaving = True
         await asyncio.to_thread(late.kill)
-        assert (generation(late, 3) > snapshots) == is_damaged
-        assert is_damaged or "slot 3: got " in late.log_path.read_text(), "the log in memory was long enough"
+        assert (generation(late, slot) > snapshots) == is_damaged
+        assert is_damaged or f"slot {slot}: got " in late.log_path.read_text(), "the log in memory was long enough"
         await again(cluster, late)
 
 
@@ -374,9 +377,9 @@ async def test_both_sides_keep_the_conversation_of_a_first_message_before_all_ar
 async def test_a_node_without_a_majority_acknowledges_nothing(cluster: ClusterProcesses, clients: Clients) -> None:
     alone, *left = random.sample(list(cluster), 3)
     async with api_of(cluster, alone) as apart, api_of(cluster, *left) as api:
-        room = room_in_slot(cluster, api, 2)
+        room = room_in_slot(cluster, api, slot := 2 % cluster.slot_count)
         # Even a leader has to confirm its leadership first.
-        await lead(cluster, 2, alone.node_id)
+        await lead(cluster, slot, alone.node_id)
         await room.create(["a"])
         cluster.links.block(cluster.links.around(alone.node_id))
         uids = [unique("u") for _ in range(8)]

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.nemesis import deck, line, run
+from tests.support.cluster import SLOT_COUNT
 
 pytestmark = pytest.mark.cluster
 
@@ -19,11 +20,11 @@ SHORT = {1: ["kill-all"], 3: ["kill-leader", "pause-leader", "silence-leader", "
 
 
 @pytest.mark.timeout(120 + 60 * CYCLES)
-@pytest.mark.parametrize(("nodes", "cycles"), [(1, CYCLES // 2), (3, CYCLES)])
-async def test_no_message_is_lost_under_random_faults(tmp_path: Path, nodes: int, cycles: int) -> None:
+@pytest.mark.parametrize(("nodes", "slots", "cycles"), [(1, 1, CYCLES // 2), (3, 1, CYCLES), (3, SLOT_COUNT, CYCLES)])
+async def test_no_message_is_lost_under_random_faults(tmp_path: Path, nodes: int, slots: int, cycles: int) -> None:
     seed = random.randrange(1 << 32)
     names = deck(random.Random(seed), SHORT[nodes], cycles)
-    nemesis = await run(tmp_path, names, seed, nodes=nodes, report=lambda row: print(line(row)))
+    nemesis = await run(tmp_path, names, seed, nodes=nodes, slots=slots, report=lambda row: print(line(row)))
     assert nemesis.faults == [], "\n".join(nemesis.faults[:20])
     assert nemesis.totals["cycles"] == cycles
     for what in ("acknowledged", "changes", "reads"):

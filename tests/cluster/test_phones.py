@@ -9,7 +9,7 @@ import pytest
 
 from tests.scenarios.conftest import Clients, open_clients
 from tests.support import wire
-from tests.support.cluster import ClusterProcesses, running_cluster
+from tests.support.cluster import DEFAULT_SLOTS, ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api
 from tests.support.wire import PERSON, SUCCESS, Client, Kind, LoginRefused, unique
 
@@ -19,7 +19,7 @@ WITHIN_S = 60.0
 
 @pytest.fixture(scope="module")
 def cluster(starts_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterProcesses]:
-    settings = {"tokenAuthOn": True}
+    settings = {"tokenAuthOn": True, **DEFAULT_SLOTS}
     with running_cluster(tmp_path_factory.mktemp("phones"), settings=settings, proxied=False) as started:
         yield started
         assert started.complaints() == []

@@ -54,7 +54,7 @@ def test_leadership_settles_and_all_nodes_serve_while_a_link_stays_cut(
     def draw_with_real_delays(rng: random.Random, nodes: int) -> Options:
         options = draw_options(rng, nodes)
         control = replace(options.control, balance=LeaderBalancerOptions())
-        return options._replace(slots=1 if seed % 4 < 2 else options.slots, control=control)
+        return options._replace(control=control)
 
     monkeypatch.setattr("tests.simulation.world.draw_options", draw_with_real_delays)
     result = run_seed(seed, (3, 5)[seed % 2], episodes=1, operated=True, only=["partial_partition"])

@@ -104,9 +104,14 @@ async def pair(node: ServerProcess, api: Api) -> AsyncIterator[list[Client]]:
 
 
 @pytest.mark.cluster
-async def test_no_message_is_lost_and_no_recipient_is_missed_when_workers_die_under_load(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("nodes", "slots", "workers"), [(1, 6, 2), (3, 1, 1)])
+async def test_no_message_is_lost_and_no_recipient_is_missed_when_workers_die_under_load(
+    tmp_path: Path, nodes: int, slots: int, workers: int
+) -> None:
     seed = random.randrange(1 << 32)
-    nemesis = await run(tmp_path, ["kill-worker"], seed, nodes=1, workers=2, report=lambda row: print(line(row)))
+    nemesis = await run(
+        tmp_path, ["kill-worker"], seed, nodes=nodes, slots=slots, workers=workers, report=lambda row: print(line(row))
+    )
     assert nemesis.faults == [], "\n".join(nemesis.faults[:20])
     for what in ("acknowledged", "changes", "reads"):
         assert nemesis.totals[what] > 10, f"the load did nothing: {nemesis.totals}"

@@ -30,7 +30,7 @@ data_download.read_frames = read_and_pause
 
 
 class Nodes:
-    """A factory of stopped nodes with two slots. `close` kills them."""
+    """A factory of stopped nodes whose cluster has two slots. `close` kills them."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -40,7 +40,7 @@ class Nodes:
         """Make a node that joins its peers, or founds a cluster if it has none."""
         node = NodeProcess(self._directory / f"process-{len(self._made)}-node-{node_id}", node_id)
         cluster = {"nodeId": node_id, "addr": f"tcp://127.0.0.1:{node.cluster_port}", "apiUrl": node.http_url}
-        node.settings = merged({"wukong": {"slotCount": 2}, "cluster": cluster}, settings)
+        node.settings = merged({"wukong": {} if peers else {"slotCount": 2}, "cluster": cluster}, settings)
         set_init_nodes(node, *peers)
         self._made.append(node)
         return node

@@ -14,7 +14,7 @@ import pytest
 
 from tests.scenarios.backups import GROUPS, LIMIT_S, UIDS, Load, check_use, fill, started, until, wukong
 from tests.scenarios.conftest import open_clients
-from tests.support.cluster import SLOT_COUNT, ClusterProcesses, running_cluster
+from tests.support.cluster import DEFAULT_SLOTS, SLOT_COUNT, ClusterProcesses, running_cluster
 from tests.support.http import Api, open_api, payload_of
 from tests.support.server import ServerProcess
 from wukong.channel.schema import row_keys
@@ -29,7 +29,6 @@ from wukong.store.rocks import RocksStore
 FILTERS = (APPLIED_KEY, b"S", b"N", b"Cn", b"Z", row_keys.LAST_BACKUP, row_keys.LINEAGE)
 """Rows that record current and former nodes, the log position, restores and backups."""
 
-SAME_SLOTS = {"wukong": {"slotCount": SLOT_COUNT}}
 pytestmark = pytest.mark.timeout(180)
 
 
@@ -72,11 +71,12 @@ async def allowed(api: Api, uid: str) -> list[str]:
 
 
 @pytest.mark.cluster
-async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tmp_path: Path) -> None:
+@pytest.mark.parametrize("slots", [1, SLOT_COUNT])
+async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tmp_path: Path, slots: int) -> None:
     rng = random.Random(random.random())
     backups = tmp_path / "backups"
-    with running_cluster(tmp_path / "old", proxied=False) as old:
-        async with open_api(*(node.http_url for node in old), fence_slots=SLOT_COUNT) as api:
+    with running_cluster(tmp_path / "old", settings={"wukong": {"slotCount": slots}}, proxied=False) as old:
+        async with open_api(*(node.http_url for node in old), fence_slots=slots) as api:
             await fill(api, rng, 30)
             load = Load(api, rng)
             async with load.running():
@@ -88,7 +88,7 @@ async def test_a_backup_under_load_contains_all_writes_acknowledged_before_it(tm
             histories = {group: await api.history("sender", group) for group in GROUPS}
     assert made["slots_in_full"] == 0
     assert (await wukong("backup", "verify", backups))["faults"] == []
-    alone = ServerProcess(tmp_path / "alone", SAME_SLOTS)
+    alone = ServerProcess(tmp_path / "alone")
     await wukong("restore", backups, "--data-dir", alone.data_dir)
     with started(alone):
         async with open_api(alone.http_url) as api:
@@ -127,8 +127,8 @@ async def test_three_nodes_are_restored_to_one_and_to_three_others(tmp_path: Pat
     assert [each["base"] for each in listed] == ["", listed[0]["id"]]
     assert len((await wukong("backup", "verify", backups))["backups"]) == 2
     alone, cluster = (
-        ServerProcess(tmp_path / "alone", SAME_SLOTS | {"cluster": {"nodeId": 7}}),
-        ClusterProcesses(tmp_path / "new", proxied=False),
+        ServerProcess(tmp_path / "alone", {"cluster": {"nodeId": 7}}),
+        ClusterProcesses(tmp_path / "new", settings=DEFAULT_SLOTS, proxied=False),
     )
     await wukong("restore", backups, "--data-dir", alone.data_dir, "--node-id", 7)
     assert digests(alone.data_dir) == digests(old[1].data_dir)

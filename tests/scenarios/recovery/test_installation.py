@@ -8,14 +8,13 @@ from pathlib import Path
 import pytest
 
 from tests.scenarios.backups import started, wukong
-from tests.support.cluster import SLOT_COUNT, ClusterProcesses, NodeProcess
+from tests.support.cluster import ClusterProcesses, NodeProcess
 from tests.support.released import released_program
 from tests.support.server import ServerProcess
 from tests.support.wire import read_installation_id
 from wukong.backup.times import format_time
 
 pytestmark = pytest.mark.timeout(180)
-SAME_SLOTS = {"wukong": {"slotCount": SLOT_COUNT}}
 
 
 async def start_and_read_id(node: NodeProcess) -> str:
@@ -43,7 +42,7 @@ async def test_a_new_cluster_has_one_id_from_its_first_login_and_keeps_it_with_a
 @pytest.mark.slow
 async def test_restarts_and_restores_keep_the_id_and_a_new_server_has_another(tmp_path: Path) -> None:
     backups = tmp_path / "backups"
-    server, restored, new = (ServerProcess(tmp_path / name, SAME_SLOTS) for name in ("old", "restored", "new"))
+    server, restored, new = (ServerProcess(tmp_path / name) for name in ("old", "restored", "new"))
     with started(server):
         first = await read_installation_id(server.ws_port)
         for options in ([], ["--incremental"]):

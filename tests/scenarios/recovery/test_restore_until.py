@@ -25,7 +25,7 @@ from tests.support.waiting import until
 from wukong.backup.times import format_time
 
 pytestmark = pytest.mark.timeout(280)
-SAME_SLOTS = {"wukong": {"slotCount": SLOT_COUNT}}
+SEVERAL_SLOTS = {"wukong": {"slotCount": SLOT_COUNT}}
 SENT, EDITED = (base64.b64encode(text).decode() for text in (b"as sent", b"as edited"))
 EXAMPLES = {
     each.path: set(each.example)
@@ -187,7 +187,7 @@ async def test_a_restore_has_all_that_was_acknowledged_before_its_time_and_nothi
     times = {to_ms, random.randint(from_ms, to_ms), random.choice(later[:-1])["at_ms"] - 1, *busy_times}
     epochs = [0]
     for at_ms in sorted((ms for ms in times if from_ms <= ms <= to_ms), reverse=True):
-        restored = ServerProcess(tmp_path / str(at_ms), SAME_SLOTS)
+        restored = ServerProcess(tmp_path / str(at_ms))
         await wukong("restore", backups, "--data-dir", restored.data_dir, "--until", format_time(at_ms))
         with started(restored):
             async with open_api(restored.http_url) as api:
@@ -199,7 +199,7 @@ async def test_a_restore_has_all_that_was_acknowledged_before_its_time_and_nothi
 
 @pytest.mark.cluster
 async def test_a_node_that_was_restored_to_another_position_is_refused(tmp_path: Path) -> None:
-    backups, old = tmp_path / "backups", ServerProcess(tmp_path / "old", SAME_SLOTS)
+    backups, old = tmp_path / "backups", ServerProcess(tmp_path / "old", SEVERAL_SLOTS)
     with started(old):
         async with open_api(old.http_url) as api:
             await wukong("backup", backups, "--api", old.http_url)
@@ -226,10 +226,10 @@ async def test_a_node_that_was_restored_to_another_position_is_refused(tmp_path:
 
 @pytest.mark.slow
 async def test_backups_do_not_continue_those_of_an_earlier_restore_with_the_same_cluster_id(tmp_path: Path) -> None:
-    with started(old := ServerProcess(tmp_path / "old", SAME_SLOTS)):
+    with started(old := ServerProcess(tmp_path / "old", SEVERAL_SLOTS)):
         await wukong("backup", tmp_path / "source", "--api", old.http_url)
     for name in ("discarded", "final"):
-        node = ServerProcess(tmp_path / name, SAME_SLOTS)
+        node = ServerProcess(tmp_path / name)
         await wukong("restore", tmp_path / "source", "--data-dir", node.data_dir, "--cluster-id", "5eed")
         with started(node):
             command = "backup", tmp_path / "backups", "--api", node.http_url, "--incremental"

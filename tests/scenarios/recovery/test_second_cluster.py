@@ -77,6 +77,6 @@ async def test_a_second_cluster_stops_when_the_first_dials_it_and_its_messages_c
     assert await history(founder) == [b"to the first cluster"]
 
     await asyncio.to_thread(run_in_shell, restore, tmp_path, founder.data_dir)
-    restored = own_server("wukongdata", wukong={"slotCount": nodes.slot_count})
+    restored = own_server("wukongdata")
     await asyncio.to_thread(restored.start)
     assert await history(restored) == [b"to the second cluster"]

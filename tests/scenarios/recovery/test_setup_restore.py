@@ -50,7 +50,7 @@ class Recovery:
 
     def configure(self, wukong: dict[str, object] | None = None, **settings: object) -> Path:
         live = self.site.cluster.nodes[0].settings
-        own = {"slotCount": live["wukong"]["slotCount"], "files": {"url": "https://im.example.com"}}
+        own = {"files": {"url": "https://im.example.com"}}
         usual = {
             "rootDir": f"/{HOME}/wukongdata",
             "httpAddr": "127.0.0.1:28001",
