@@ -6,10 +6,12 @@ import re
 import pytest
 
 from tests.api.calls import GROUP, OK, Api, listening_server
+from tests.support.routes import DECLARED_OPERATIONS
 from tests.support.stack import Stack
 from tests.support.waiting import until
 from wukong.api.access.auth import OperatorTokens
 from wukong.api.data.members import Members
+from wukong.api.http.route import EXAMPLE_GROUP, Operation
 from wukong.api.options import ApiOptions
 from wukong.util.work_queue import TaskAdmissionQueue
 
@@ -92,6 +94,19 @@ async def test_health_checks_are_answered_under_load(api: Api, monkeypatch: pyte
     assert not change.done()
     is_over.set()
     assert await change == OK
+
+
+@pytest.mark.parametrize(
+    "operation", [each for each in DECLARED_OPERATIONS if each.only_reads], ids=lambda each: each.path
+)
+async def test_a_route_whose_callers_the_guards_do_not_observe_proposes_nothing(operation: Operation) -> None:
+    async with Api(options=ApiOptions(operators=OperatorTokens("secret"))) as api:
+        api.client.session.headers["token"] = "secret"
+        await api.post("/channel", EXAMPLE_GROUP | {"subscribers": ["alice", "bob"]})
+        example = await api.with_stored_message(operation.example)
+        commands_count = api.stack.node.applied_commands
+        await api.post(operation.path, example)
+        assert (api.stack.node.applied_commands, api.stack.node.in_flight) == (commands_count, 0)
 
 
 async def test_a_blank_manager_token_is_none() -> None:

@@ -12,9 +12,9 @@ from wukong.constants import AGENT, CUSTOMER_SERVICE, GROUP, INFO, PERSON, SYSTE
 _TYPES_WITH_CHECKS: Final = (PERSON, GROUP, CUSTOMER_SERVICE, INFO, VISITORS, AGENT)
 
 
-def is_trusted(channel: ChannelId, device_id: str) -> bool:
+def is_trusted(channel_type: int, device_id: str) -> bool:
     """Whether the sender need not be a member of the channel or pass its lists."""
-    return device_id == SYSTEM_DEVICE_ID or channel.type not in _TYPES_WITH_CHECKS
+    return device_id == SYSTEM_DEVICE_ID or channel_type not in _TYPES_WITH_CHECKS
 
 
 def refusal_before_log(state: State, channel: ChannelId, sender: str, now_ms: int) -> int:
