@@ -104,10 +104,14 @@ class Site:
     # The backend ------------------------------------------------------------------------------------------------------
 
     async def post(self, path: str, body: object = None, /, **fields: object) -> Any:
-        data = msgspec.json.encode(body or fields)
+        return await self.post_to(random.randrange(len(self._http)), path, body or fields)
+
+    async def post_to(self, node: int, path: str, body: object) -> Any:
+        """node: any number. Equal numbers mean the same node."""
+        http, data = self._http[node % len(self._http)], msgspec.json.encode(body)
 
         async def request() -> Any:
-            status, response = await random.choice(self._http).post(path, data)
+            status, response = await http.post(path, data)
             # WuKongIM v3 has no status of its own for being too busy for an event.
             if status == 400 and path == "/message/event":
                 raise Busy(f"{path}: {response.decode(errors='replace')}")

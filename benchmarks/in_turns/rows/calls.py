@@ -62,15 +62,15 @@ async def chat_lists(site: Site, users: int, chats: int) -> Rows:
         return "".join(chat["tag"] for chat in found)
 
     async def read_changes(caller: int) -> None:
-        call, tags = known[caller]
+        call, tags = next(turns[caller])
         page = await call("sync", have=tags)
         check(not page["chats"] and not page["gone"], "an unchanged list has changes")
 
     yield Load(lambda caller: read_tags(connected(caller)))
-    calls = [connected(caller) for caller in range(CALLERS_COUNT) for _ in range(users // CALLERS_COUNT)]
+    calls = [connected(at % CALLERS_COUNT) for at in range(users)]
     known = list(zip(calls, await for_each(calls, read_tags, CALLERS_COUNT), strict=True))
-    turns = itertools.cycle(range(len(known)))
-    yield Load(lambda _: read_changes(next(turns)))
+    turns = [itertools.cycle(known[caller::CALLERS_COUNT]) for caller in range(CALLERS_COUNT)]
+    yield Load(read_changes)
     forwarded = forwarding_callers(site, uids)
     yield Load(lambda caller: read_tags(forwarded(caller)))
 

@@ -107,6 +107,8 @@ async def commands(site: Site, users: int, each: int) -> Rows:
     bindings = [{"uid": uid, "channel_id": id_, "channel_type": GROUP} for uid, id_ in zip(uids, groups, strict=True)]
     await for_each(bindings, partial(site.post, "/message/cmd/bind"))
     targets = itertools.cycle(groups)
+    # WuKongIM v3 only accepts an acknowledgment on the node that has returned the commands.
+    nodes = {uid: at for at, uid in enumerate(uids)}
     # Apps don't ask twice for the same commands, so a user's pages differ.
     pages = itertools.cycle([(uid, limit) for limit in (each, each - 1) for uid in uids])
     unacknowledged: dict[str, int] = {}
@@ -116,13 +118,13 @@ async def commands(site: Site, users: int, each: int) -> Rows:
         await site.api_send(sender, next(targets), GROUP, text(), header={"sync_once": 1})
 
     async def sync(uid: str, limit: int = each) -> None:
-        found = await site.post("/message/sync", uid=uid, limit=limit)
+        found = await site.post_to(nodes[uid], "/message/sync", {"uid": uid, "limit": limit})
         check(len(found) == limit, f"/message/sync has returned {len(found)} of {limit} commands")
         unacknowledged[uid] = found[-1]["message_seq"]
 
     async def acknowledge(_: int) -> None:
         uid, seq = unacknowledged.popitem()
-        await site.post("/message/syncack", uid=uid, last_message_seq=seq)
+        await site.post_to(nodes[uid], "/message/syncack", {"uid": uid, "last_message_seq": seq})
 
     async def fill() -> None:
         """Let each user fetch a full page of commands."""
