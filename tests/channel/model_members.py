@@ -483,6 +483,7 @@ class Members(Calls):
         _, decided = self._decided_settings()
         if command.format <= decided.format:
             return Reply()
+        decided = msgspec.structs.replace(decided, slot_count=command.slot_count or decided.slot_count)
         return self._decide(_in_format(decided, command.format))
 
     def _decided_settings(self) -> tuple[int, Settings]:
@@ -557,7 +558,8 @@ class Members(Calls):
 
 
 def _in_format(settings: Settings, log_format: int) -> Settings:
-    """Nodes of formats before 9 lose `api_version` when they write the settings anew, and before 13 the delay."""
+    """Nodes of formats before 9 lose `api_version` when they write the settings anew, and later fields likewise."""
     kept = {} if log_format >= 9 else {"api_version": msgspec.UNSET}
     kept |= {} if log_format >= 13 else {"unread_after_s": msgspec.UNSET}
+    kept |= {} if log_format >= 16 else {"slot_count": msgspec.UNSET}
     return msgspec.structs.replace(settings, format=log_format, **kept)
