@@ -35,8 +35,10 @@ def error_of_status(status: int, text: str) -> WrongResult:
 
 
 async def wait_for_all(count_missing: Callable[[], int], what: str) -> None:
-    """Wait until nothing is missing. what: such as "events"."""
-    end = time.monotonic() + ARRIVAL_TIMEOUT_S
+    """Wait until nothing is missing, as long as the number keeps falling. what: such as "events"."""
+    last_count, end = 0, 0.0
     while missing_count := count_missing():
+        if missing_count != last_count:
+            last_count, end = missing_count, time.monotonic() + ARRIVAL_TIMEOUT_S
         check(time.monotonic() < end, f"{missing_count} {what} have not arrived")
         await asyncio.sleep(0.01)
