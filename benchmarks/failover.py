@@ -1,6 +1,6 @@
 """How long does a cluster of three not take writes when a node goes, and what does a node that comes and goes disturb?
 
-    python benchmarks/failover.py [--kills 50] [--freezes 20] [--stops 10] [--flaps 20] [--slots 16]
+    python benchmarks/failover.py [--kills 50] [--freezes 20] [--stops 10] [--flaps 20] [--slots 1]
                                   [--sdk-kills 2] [--sdk-freezes 2] [--receivers 12]
 
 kill   the node that leads most slots is killed with -9. For each slot it led: time until the first pair (add a member,
@@ -260,7 +260,7 @@ def main() -> None:
     parser.add_argument("--sdk-kills", type=int, default=2)
     parser.add_argument("--sdk-freezes", type=int, default=2)
     parser.add_argument("--receivers", type=int, default=12, help="in Python, and as many in the browser")
-    parser.add_argument("--slots", type=int, default=16)
+    parser.add_argument("--slots", type=int, default=1)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     options = parser.parse_args()
     print(json.dumps({"seed": options.seed, "slots": options.slots}), flush=True)
