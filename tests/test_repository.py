@@ -19,6 +19,7 @@ from tests.support.locked import read_locked_versions, require_locked_versions
 from tests.support.skips import require_git_clone
 from wukong.config import config_keys, load_config
 from wukong.config.sources import collect_settings
+from wukong.limits import DEFAULT_SLOT_COUNT
 
 ROOT = Path(__file__).parents[1]
 SETTINGS = tomllib.loads((ROOT / "pyproject.toml").read_text())
@@ -49,7 +50,8 @@ def test_the_sample_configuration_has_known_keys_and_comments_out_their_defaults
     for lowered, setting in settings.items():
         key = keys[lowered]
         if not key.path.startswith(examples) and key.path != "rootDir" and not setting.is_empty:
-            assert key.value_type.read(setting.raw) == key.default, key.path
+            default = DEFAULT_SLOT_COUNT if key.path == "wukong.slotCount" else key.default
+            assert key.value_type.read(setting.raw) == default, key.path
 
 
 def find_python(
