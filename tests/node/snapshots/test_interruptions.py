@@ -41,7 +41,8 @@ async def restart(env: Environment, node: SnapshotNode, lost_writes: int = 0) ->
 
 @pytest.mark.parametrize("seed", seeds(range(3)))
 @in_virtual_time
-async def test_a_copy_continues_after_a_power_loss_of_the_receiver(env: Environment, seed: int) -> None:
+async def test_a_copy_continues_after_a_power_loss_of_the_receiver(env: Environment, seed: int, caplog) -> None:
+    caplog.set_level("INFO")
     leader, follower, _ = await start_copy(env)
     copied = leader.current(1)
     fill(leader, 1, 1000, tag=b"changed ")
@@ -49,6 +50,7 @@ async def test_a_copy_continues_after_a_power_loss_of_the_receiver(env: Environm
     await env.until(lambda: bool(follower.installs))
     assert copies_begun(env) == 1
     assert follower.current(1) == copied
+    assert f"installed, {len(copied)} rows" in caplog.text
 
 
 @in_virtual_time

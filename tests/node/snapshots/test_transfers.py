@@ -196,7 +196,7 @@ async def test_20_000_rows_never_block_the_loop_for_more_than_one_slice(env: Env
     options = SnapshotOptions()
     assert max(source.scanned.values()) == options.slice_rows
     assert sum(source.scanned.values()) <= 20_100 + len(env.chunks())
-    assert max(target.written.values()) == options.slice_rows
+    assert max(target.written.values()) == options.slice_rows + 1  # and the progress
     assert max(len(body["rows"]) for body in env.chunks()) <= options.chunk_rows
     sizes = [sum(len(key) + len(value) for key, value in body["rows"]) for body in env.chunks()]
     assert max(sizes) <= options.chunk_bytes
