@@ -75,9 +75,15 @@ def _without_intended_zeros(missing: dict[str, str], request: Any, *, is_strict:
     """The missing fields of an accepted request, without the zeros that its sender must have meant.
 
     Omitting such a field would have given it another default, or caused a strict route to refuse the request."""
-    fields = msgspec.structs.fields(request)
-    explicit = {field.name for field in fields if (is_strict if field.required else field.default)}
+    kind: type = type(request)
+    explicit = _fields_with_intended_zeros(kind, is_strict=is_strict)
     return {name: text for name, text in missing.items() if name not in explicit or getattr(request, name) != 0}
+
+
+@cache
+def _fields_with_intended_zeros(kind: type, *, is_strict: bool) -> frozenset[str]:
+    fields = msgspec.structs.fields(kind)
+    return frozenset(field.name for field in fields if (is_strict if field.required else field.default))
 
 
 def _has_value(request: Any, name: str) -> bool:
