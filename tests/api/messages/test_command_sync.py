@@ -1,14 +1,19 @@
 """Synchronization of command messages: none is skipped, and none is repeated after its acknowledgement."""
 
+import asyncio
 from base64 import b64decode, b64encode
+from typing import Any
 
 import pytest
 
 from tests.api.calls import GROUP, OK, Api, create_group
 from tests.support.stack import Stack
+from wukong.api.chats import command_pages
 from wukong.api.use_cases import UseCases
-from wukong.channel.commands import AcknowledgeCommands, AcknowledgeSync
+from wukong.channel.commands import AcknowledgeCommands, AcknowledgeSync, PutChannel, SendMessage
 from wukong.channel.schema.ids import ChannelId
+from wukong.channel.users.command_messages import pending_commands
+from wukong.util.work_queue import TimeSlice
 
 GROUPS = ["g", "h", "i"]
 ALL = [f"{group}{n}" for group in GROUPS for n in (1, 2, 3)]
@@ -130,6 +135,32 @@ async def test_a_response_ends_at_its_size_limit_and_the_next_one_continues(
         found += page
         await acknowledge(api)
     assert len(found) == len(set(found)) == 20
+
+
+@pytest.mark.parametrize("recipients", [None, ["b"]])
+async def test_other_tasks_run_while_the_commands_of_many_channels_in_one_slot_are_read(
+    recipients: list[str] | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stack = await Stack(slot_count=1).start()
+    channels = [ChannelId(2, f"g{number:03}") for number in range(100)]
+    for channel in channels:
+        await stack.execute(0, PutChannel(channel, None, ["a", "b"]))
+        await stack.execute(0, SendMessage(channel, True, "a", b"hi", "", 0, recipients=recipients))
+    counts = [0]  # of the channels that were read in each turn of the event loop
+
+    def read_and_count(*arguments: Any, **options: Any) -> object:
+        found = pending_commands(*arguments, **options)
+        counts[-1] += len(found)
+        return found
+
+    monkeypatch.setattr(command_pages, "pending_commands", read_and_count)
+    monkeypatch.setattr(command_pages, "TimeSlice", lambda: TimeSlice(slice_s=-1.0))
+    page = asyncio.create_task(command_pages.CommandPages(stack.use_cases.slots).read_page("b", 200))
+    while not page.done():
+        await asyncio.sleep(0)
+        counts.append(0)
+    assert [channel for _, channel in page.result()] == channels
+    assert 0 < max(counts) < len(channels) // 2
 
 
 async def test_command_sync_can_be_switched_off(stack: Stack) -> None:

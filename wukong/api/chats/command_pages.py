@@ -5,7 +5,9 @@ acknowledgement covers exactly the messages of the last response.
 """
 
 from bisect import bisect_left
-from itertools import accumulate
+from collections import defaultdict
+from collections.abc import Sequence
+from itertools import accumulate, batched
 
 from wukong.api.data.slots import Slots
 from wukong.api.http.request import page_size
@@ -14,13 +16,15 @@ from wukong.channel.messages.messages import message_size_bytes
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import decode_user
-from wukong.channel.users.command_messages import has_unacknowledged_sync, pending_commands
+from wukong.channel.users.command_messages import has_unacknowledged_sync, parts_with_named_commands, pending_commands
 from wukong.limits import MIB
 from wukong.util.work_queue import TimeSlice
 
 DEFAULT_LIMIT = 200
-# The commands of a slot are read without a pause, so this also limits how long the event loop is blocked.
+# The commands of a channel are read without a pause, so this also limits how long the event loop is blocked.
 MAX_LIMIT = 1_000
+# Channels whose commands are read without a pause.
+_BATCH_CHANNELS = 32
 # Limits of one response: its payloads, and the channel ids of the stored positions. The next sync has the rest.
 RESPONSE_PAYLOAD_BYTES = 8 * MIB
 POSITIONS_LIMIT_BYTES = MIB
@@ -45,7 +49,7 @@ class CommandPages:
         await self._slots.read_all()
         await self._slots.prefetch.for_commands(uid)
         time_slice = TimeSlice()
-        for slot, parts in await self._channels_with_commands(uid):
+        for slot, parts in await self._channels_with_commands(uid, remaining, time_slice):
             if remaining <= 0 or payload_bytes >= limit_bytes or id_bytes >= POSITIONS_LIMIT_BYTES:
                 break
             state = self._slots.local_slot_state(slot)
@@ -66,18 +70,22 @@ class CommandPages:
         commands = [(message, channel) for channel, messages in found for message in messages]
         return sorted(commands, key=lambda command: command[0].message_id)
 
-    async def _channels_with_commands(self, uid: str) -> list[tuple[int, list[bytes]]]:
-        """The slots that may have command messages for a user, each with the user's channels that have newer ones."""
-        slots, lists, time_slice = self._slots, self._slots.chat_lists, TimeSlice()
-        found: dict[int, list[bytes]] = {
-            slot: [] for slot in range(slots.slot_count) if slots.local_slot_state(slot).has_named_commands
-        }
+    async def _channels_with_commands(
+        self, uid: str, limit: int, time_slice: TimeSlice
+    ) -> list[tuple[int, Sequence[bytes]]]:
+        """The channels that may have command messages for a user, in order and in batches, each with its slot."""
+        lists = self._slots.chat_lists
+        found: defaultdict[int, dict[bytes, None]] = defaultdict(dict)
+        for state in self._slots.local_states:
+            if named := parts_with_named_commands(state, uid, limit):
+                found[state.slot] = dict.fromkeys(named)
+                await time_slice.yield_if_expired()
         for newest in lists.last_command_seqs(uid):
             for (slot, part), row in zip(newest, lists.user_rows(list(newest), uid), strict=True):
                 if row is not None and decode_user(row).cmd_read < newest[slot, part]:
-                    found.setdefault(slot, []).append(part)
+                    found[slot][part] = None
             await time_slice.yield_if_expired()
-        return sorted(found.items())
+        return [(slot, parts) for slot in sorted(found) for parts in batched(sorted(found[slot]), _BATCH_CHANNELS)]
 
     async def acknowledge_last_page(self, uid: str) -> None:
         """Acknowledge the command messages that `read_page` has last returned for a user."""

@@ -30,7 +30,6 @@ from wukong.channel.schema.row_keys import (
     channel_part,
     named_prefix,
     prefix_end,
-    read_channel_part,
     seq_part,
     text_part,
     waiting_key,
@@ -160,26 +159,23 @@ def has_unacknowledged_sync(state: State, uid: str) -> bool:
 
 
 def pending_commands(
-    state: State, uid: str, *, limit: int, parts: list[bytes] | None = None
+    state: State, uid: str, *, limit: int, parts: Iterable[bytes] | None = None
 ) -> list[tuple[ChannelId, list[Message]]]:
     """Command messages that the user has not acknowledged, by channel and in order.
 
     At most `limit` messages and READ_BYTES of payload in total. Per channel the lowest seqs come first, so
-    acknowledging the last returned seq never skips a message. parts: the user's channels that may have such messages
-    to all members, in order, if the caller knows them."""
-    by_name = _named_commands(state, uid, limit) if state.has_named_commands else {}
-    channels = [channel_of_part(part) for part in (state.parts_of(uid) if parts is None else parts)]
-    if by_name:
-        channels = sorted({*channels, *by_name}, key=channel_part)
+    acknowledging the last returned seq never skips a message. parts: only these channels, in this order."""
+    if parts is None:
+        parts = sorted({*state.parts_of(uid), *parts_with_named_commands(state, uid, limit)})
     found: list[tuple[ChannelId, list[Message]]] = []
     remaining, size = limit, 0
-    for channel in channels:
+    for part in parts:
         if remaining <= 0 or size >= READ_BYTES:
             break
-        part = channel_part(channel)
+        channel = channel_of_part(part)
         messages = _commands_to_members(state, channel, part, uid, remaining)
-        if channel in by_name:
-            messages += _up_to_size(stored_message(state, part, True, seq) for seq in by_name[channel])
+        if state.has_named_commands and (named_seqs := _named_commands(state, part, uid, limit)):
+            messages += _up_to_size(stored_message(state, part, True, seq) for seq in named_seqs)
             messages.sort(key=lambda message: message.message_seq)
             messages = _up_to_size(messages[:remaining])
         if messages:
@@ -231,18 +227,18 @@ def _commands_to_members(state: State, channel: ChannelId, part: bytes, uid: str
     return messages
 
 
-def _named_commands(state: State, uid: str, limit: int) -> dict[ChannelId, list[int]]:
-    """Seqs of unacknowledged command messages that were sent to the user explicitly, at most `limit`."""
+def parts_with_named_commands(state: State, uid: str, limit: int) -> list[bytes]:
+    """The first channels in which command messages that were sent to the user explicitly are unacknowledged."""
+    if not state.has_named_commands:
+        return []
     prefix = row_keys.FIRST_NAMED_CMD + text_part(uid)
-    found: dict[ChannelId, list[int]] = {}
-    for key, waiting in state.scan(prefix, prefix_end(prefix), limit=limit):
-        prefix_of_channel = named_prefix(key[len(prefix) :], uid)
-        seqs = [
-            int.from_bytes(row[-8:], "big")
-            for row, _ in state.scan(prefix_of_channel + waiting, prefix_end(prefix_of_channel), limit=limit)
-        ]
-        found[read_channel_part(key, len(prefix))[0]] = seqs
-        limit -= len(seqs)
-        if limit <= 0:
-            break
-    return found
+    return [key[len(prefix) :] for key, _ in state.scan(prefix, prefix_end(prefix), limit=limit)]
+
+
+def _named_commands(state: State, part: bytes, uid: str, limit: int) -> list[int]:
+    """Seqs of a channel's unacknowledged command messages that were sent to the user explicitly, at most `limit`."""
+    if not (waiting := _first_named_command(state, part, uid)):
+        return []
+    prefix = named_prefix(part, uid)
+    rows = state.scan(prefix + seq_part(waiting), prefix_end(prefix), limit=limit)
+    return [int.from_bytes(key[-8:], "big") for key, _ in rows]
