@@ -108,7 +108,7 @@ class System:
         """
         return RouteShape(*self._route(query.intranet))
 
-    @post("/route/batch", example=["alice", "bob"], malformed=BAD_FORMAT, is_routine=True, can_repeat=True)
+    @post("/route/batch", example=["alice", "bob"], malformed=BAD_FORMAT, is_change=False, can_repeat=True)
     async def routes(self, body: list[str] | None, query: BatchQuery) -> list[RouteBatchShape]:
         """Get the connection address for several users."""
         return [RouteBatchShape(*self._route(query.intranet), body)]

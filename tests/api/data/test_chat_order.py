@@ -2,6 +2,7 @@
 
 import random
 from itertools import batched
+from unittest.mock import Mock
 
 import pytest
 
@@ -75,6 +76,17 @@ async def test_a_first_page_opens_few_more_chats_than_it_has() -> None:
     slots = stack.use_cases.slots
     assert await newest_chats(ChatViews(slots, "ann", V2), time_of, count=2) == [*map(slots.chat_of, GROUPS[:-3:-1])]
     assert len(opened) <= 10
+
+
+async def test_a_first_page_does_not_open_all_chats_of_the_second_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with Api(await start_with_groups()) as api:
+        for group in GROUPS:
+            api.stack.clock.ms += 1_000 if group == GROUPS[-2] else 0
+            await api.stack.client_sends(group, "bob")
+        monkeypatch.setattr(chat_views, "decode_user", decode_user := Mock(wraps=chat_views.decode_user))
+        page = await api.post("/conversation/list", {"uid": "ann", "limit": 2})
+        assert ([each["channel_id"] for each in page["conversations"]], page["done"]) == (["g39", "g38"], False)
+        assert 2 < decode_user.call_count <= 10
 
 
 async def test_a_view_has_the_changes_from_the_pause_before_it() -> None:

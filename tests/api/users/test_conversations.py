@@ -10,7 +10,7 @@ import pytest
 from tests.api.calls import GROUP, OK, Api, create_group, send
 from tests.support.memory_store import MemoryStore
 from tests.support.stack import Stack, collect
-from wukong.api.data import chat_order
+from wukong.api.data import chat_views
 from wukong.api.users import conversation_sync
 from wukong.api.users.client_seqs import parse_last_seqs
 from wukong.api.users.conversation_sync import (
@@ -260,7 +260,7 @@ async def test_a_long_list_does_not_block_the_event_loop(monkeypatch: pytest.Mon
     stack = await Stack(slot_count=1, store=store).start()
     propose_conversations(stack, 1_000)
     await stack.client_sends(G, "a")
-    for module in (conversation_sync, chat_order):
+    for module in (conversation_sync, chat_views):
         monkeypatch.setattr(module, "TimeSlice", lambda: TimeSlice(slice_s=-1.0))
     most_reads = turns = 0
     done = False

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from wukong.channel.messages.messages import stored_message
 from wukong.channel.messages.views.chat_view import ChatView
 from wukong.channel.shapes import ConversationShape, MessageShape
-from wukong.channel.users.chat_switches import switch_fields
+from wukong.channel.users.chat_switches import add_switches
 from wukong.channel.users.conversation_reads import Conversation, last_change_ms
 
 NS_PER_S: Final = 10**9
@@ -20,7 +20,7 @@ def shape_conversation(
 ) -> ConversationShape:
     """Convert a conversation for a response. name: the channel's id as the user knows it."""
     newest, row = conversation.messages[0] if conversation.messages else None, view.row
-    return ConversationShape(
+    shape = ConversationShape(
         channel_id=name,
         channel_type=view.channel.type,
         unread=conversation.unread,
@@ -33,8 +33,8 @@ def shape_conversation(
         recents=recents,
         mention_seq=view.mention_seq or msgspec.UNSET,
         marked_unread=1 if row is not None and row.is_marked_unread else msgspec.UNSET,
-        **switch_fields(row, 1),
     )
+    return add_switches(shape, row, 1)
 
 
 class SyncVersions:

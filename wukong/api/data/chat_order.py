@@ -10,10 +10,9 @@ from wukong.api.data.chat_views import BATCH_MESSAGES, ChatViews
 from wukong.channel.messages.views.chat_view import ChatView, latest_active_ms
 from wukong.channel.schema.ids import stray_channel
 from wukong.channel.schema.row_keys import channel_part
-from wukong.channel.schema.rows import decode_head, decode_user
+from wukong.channel.schema.rows import decode_user
 from wukong.limits import SECOND_MS
 from wukong.node.chat_lists import Chat
-from wukong.util.work_queue import TimeSlice
 
 # Chats that are opened together. A page opens up to this many in vain.
 _OPENED_COUNT: Final = 8
@@ -47,9 +46,9 @@ async def chats_by_time(
 ) -> list[Dated]:
     """Return a user's newest `count` chats, and all further ones that have the same time as the last of them.
 
-    The caller has brought all slots up to date. is_selective: `time_of` leaves out most chats, so that all have to be
-    opened anyway."""
-    lists, uid, time_slice = views.slots.chat_lists, views.uid, TimeSlice()
+    Any one of the older chats follows, which shows that the list goes on. The caller has brought all slots up to date.
+    is_selective: `time_of` leaves out most chats, so that all have to be opened anyway."""
+    lists, uid, time_slice = views.slots.chat_lists, views.uid, views.time_slice
     await views.slots.prefetch.for_list(uid)
     stray_part = channel_part(stray_channel(uid))
     # Two heaps, which need no long sort. A chat's time is known only once it is opened, and may be below its estimate.
@@ -67,17 +66,17 @@ async def chats_by_time(
         if opens_all:
             open_chats(chats)
         else:
-            for chat, head, row in zip(chats, lists.heads(chats), lists.user_rows(chats, uid), strict=True):
+            for chat, head, row in zip(chats, lists.decoded_heads(chats), lists.user_rows(chats, uid), strict=True):
                 if row is not None:
-                    latest_ms = latest_active_ms(None if head is None else decode_head(head), decode_user(row))
-                    heappush(estimated, (-latest_ms, chat[1], chat))
+                    heappush(estimated, (-latest_active_ms(head, decode_user(row)), chat[1], chat))
         await time_slice.yield_if_expired()
 
     found: list[Dated] = []
     while estimated or opened:
         needs_opening = bool(estimated) and (not opened or estimated[0][0] <= opened[0][0])
-        if len(found) >= count and (not found or (estimated if needs_opening else opened)[0][0] > found[-1][0]):
-            break
+        newest = estimated[0] if needs_opening else opened[0]
+        if len(found) >= count and opened and (not found or newest[0] > found[-1][0]):
+            return [*found, opened[0]]
         if needs_opening:
             open_chats([heappop(estimated)[2] for _ in range(min(len(estimated), _OPENED_COUNT))])
         else:
@@ -102,7 +101,7 @@ async def cut_page(
     tied = [place for place, each in enumerate(around) if each[0] in (times[place], times[place + 2])]
     chats = [around[place][2] for place in tied]
     await views.slots.prefetch.newest_messages(views.uid, chats)
-    order, time_slice = [], TimeSlice()
+    order, time_slice = [], views.time_slice
     for place, view in zip(tied, views.with_last_messages(chats), strict=True):
         message_id = 0 if (message := view.last_message) is None else message.message_id
         order.append((around[place][0], -message_id, -place if reverses_keys else place, around[place]))

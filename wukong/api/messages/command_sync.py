@@ -1,11 +1,11 @@
 """Routes with which a back end fetches and acknowledges the command messages of a user."""
 
 from collections.abc import Iterator, Sequence
-from itertools import batched
+from itertools import batched, groupby
+from operator import itemgetter
 from typing import Annotated, Final, cast
 
 import msgspec
-from msgspec.structs import replace
 
 from wukong.api.channels.channels import ChannelBody
 from wukong.api.chats.command_pages import CommandPages
@@ -18,8 +18,7 @@ from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, post
 from wukong.channel.messages.views.dialects import Dialect
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, peer_of
-from wukong.channel.shapes import MessageShape, shape_message, with_sender
-from wukong.constants import PERSON
+from wukong.channel.shapes import MessageShape, shape_messages
 from wukong.limits import MIB
 
 # Limits of the messages that are encoded without a pause.
@@ -70,12 +69,13 @@ class CommandSync:
 
     def _encode(self, commands: Sequence[tuple[Message, ChannelId]], uid: str, dialect: Dialect) -> msgspec.Raw:
         settings, shapes = self._slots.settings, []
-        for message, channel in commands:
-            shape = shape_message(channel, message, settings, is_cmd=True)
+        for channel, run in groupby(commands, key=itemgetter(1)):
+            messages = map(itemgetter(0), run)
             if dialect.names_peer:
                 # Also without the suffix of command messages.
-                shape = replace(shape, channel_id=peer_of(channel.id, uid) if channel.type == PERSON else channel.id)
-            shapes.append(with_sender(shape, message, dialect))
+                shapes += shape_messages(channel, messages, settings, dialect, peer_of(channel.id, uid))
+            else:
+                shapes += shape_messages(channel, messages, settings, dialect, is_cmd=True)
         return responses.encode_items(shapes)
 
     @post("/message/syncack", example={"uid": "bob", "last_message_seq": 1}, is_routine=True)

@@ -9,7 +9,7 @@ from bisect import bisect_left
 from itertools import accumulate
 
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.effects import Message, decode_message
+from wukong.channel.schema.effects import Message, decode_message, decode_messages
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part, named_prefix, prefix_end, seq_part, waiting_key
 from wukong.channel.schema.rows import Head
@@ -138,7 +138,7 @@ def messages_up_to_size(
         rows = _message_rows(state, prefix, seqs, min(limit - len(found), batch_count), limit_bytes - size)
         if not rows:
             break
-        found += map(decode_message, rows)
+        found += decode_messages(rows)
         size += sum(map(len, rows))
         # A row is larger than its message, so the exact sizes matter only once the rows have reached the limit.
         if size >= limit_bytes:

@@ -5,6 +5,7 @@ sessions runs fan-outs and session effects. The node that proposed a change prop
 retries those that stay in the outbox. Entries replayed after a restart have no effects.
 """
 
+from collections.abc import Iterator
 from typing import Literal
 
 import msgspec
@@ -87,6 +88,11 @@ _CHANGED_HEADER = 0x90 + len(ChangedMessage.__struct_fields__)
 def decode_message(row: bytes) -> Message:
     """Decode the row of a stored message, with its last change if it has one."""
     return _decode_changed(row) if row[0] == _CHANGED_HEADER else _decode_unchanged(row)
+
+
+def decode_messages(rows: list[bytes]) -> Iterator[Message]:
+    """Like `decode_message`, for one or more rows. Usually none has changed, which the greatest row shows."""
+    return map(decode_message if max(rows)[0] >= _CHANGED_HEADER else _decode_unchanged, rows)
 
 
 class FanOut(msgspec.Struct, frozen=True, gc=False):

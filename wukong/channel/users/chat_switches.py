@@ -43,8 +43,8 @@ def requested_switches(request: msgspec.Struct) -> dict[str, Any]:
     return {name: value for name in CHAT_SWITCHES if (value := getattr(request, name)) is not None}
 
 
-def switch_fields(row: UserRow | None, value: Any) -> dict[str, Any]:
-    """The fields of `with_switches` for a response: this value for each switch that the user has turned on."""
+def add_switches[S: msgspec.Struct](response: S, row: UserRow | None, value: Any) -> S:
+    """Set a response's fields of `with_switches` to this value, for each switch that the user has turned on."""
     if row is None or row.preferences is None:
-        return {}
-    return {name: value for name in row.switches_on if name in CHAT_SWITCHES}
+        return response
+    return msgspec.structs.replace(response, **{name: value for name in row.switches_on if name in CHAT_SWITCHES})

@@ -28,7 +28,7 @@ async def conversations(call: Call, fields: ConversationsFields) -> list[Convers
     slots, uid, limit = call.slots, call.uid, call.chats.list_limit_count
     await call.check_user()
     versions, page = SyncVersions(await slots.read_all_before()), AnswerList[ConversationShape](limit, math.inf)
-    views = ChatViews(slots, uid, CALLS, call.has_blocked)
+    views = ChatViews(slots, uid, CALLS, call.has_blocked, is_for_sync=True)
     chats = await newest_chats(views, _time_if_it_has_a_message, count=limit)
     # This call lists the chat with the system account last.
     system_chat = slots.chat_of(stored_channel(slots.settings.system_uid, PERSON, uid))

@@ -27,7 +27,7 @@ from wukong.api.user_calls.messages.cursors import end_cursor
 from wukong.api.user_calls.previews import CUT, Previews
 from wukong.channel.messages.views.access import Action
 from wukong.channel.schema.effects import Message
-from wukong.channel.shapes import MessageShape, shape_message, with_channel_id
+from wukong.channel.shapes import MessageShape, shape_messages, with_channel_id
 from wukong.limits import MAX_PINS_PER_CHANNEL
 
 DEFAULT_LIMIT_COUNT: Final = 50
@@ -100,8 +100,7 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
             if page.is_full:
                 break
     else:
-        settings = call.slots.settings
-        page.fill([with_text_ids(shape_message(chat.channel, message, settings)) for message in nearest[:limit]])
+        page.fill(list(map(with_text_ids, shape_messages(chat.channel, nearest[:limit], call.slots.settings))))
     by_seq = {message.message_seq: item for message, item in zip(nearest, page.items, strict=False)}
     has_older, has_newer = min(by_seq, default=first) > first, max(by_seq, default=last) < last
     return HistoryAnswer(
