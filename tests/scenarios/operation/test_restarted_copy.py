@@ -84,7 +84,9 @@ async def test_a_copy_continues_after_a_broken_link_a_crash_and_a_change_of_lead
             cluster[3].launch()
             await wait_for_more_bytes(sender)
             await api.post("/cluster/transfer", {"slot": 0, "node": 3 - sender.node_id})
-            assert cluster.leaders()[0] != sender.node_id
+            await wait_for_response(
+                api, "/cluster/status", lambda status: status["slots"][0]["leader"] == 3 - sender.node_id
+            )
             await api.send("ann", "team", os.urandom(200_000))
             await wait_for_more_bytes(sender)
         assert_same_messages(cluster, 51)
