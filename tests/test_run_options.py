@@ -79,4 +79,4 @@ def test_the_quick_tests_include_every_package_and_the_guarantee_with_a_failover
     assert {name for name in packages if f"tests/{name}/" not in listed} == set()
     assert listed.count("tests/test_generated.py::") == len(list(ROOT.glob("scripts/generate-*")))
     assert "test_a_member_added_just_before_the_message_gets_it[node]" in listed
-    assert "test_a_member_added_right_before_a_kill_gets_the_next_message[the leader]" in listed
+    assert "test_a_member_added_right_before_a_kill_gets_the_next_message[1 slot-the leader]" in listed
