@@ -14,7 +14,7 @@ GROUPS = ("basics", "reads", "messages", "calls", "sdks", "users", "webhooks", "
 """The modules in rows/, in the order in which they run."""
 
 type Measurement = Load | Callable[[], Awaitable[Result]] | Result
-"""What is measured in each round of a row. In an exclusive stage, which has one round, it can be the result itself."""
+"""The work of a row in each round. In an exclusive stage, which has one round, it can be the result itself."""
 type Rows = AsyncGenerator[Measurement]
 
 

@@ -1,4 +1,4 @@
-"""What a backend reads for its users: history, chat lists, commands and online status."""
+"""Rows for the reads of a backend: history, chat lists, commands and online status."""
 
 import asyncio
 import itertools
