@@ -39,8 +39,9 @@ RaftConfig.of = lambda config, slot_count: replace(real(config, slot_count), pin
 """
 # Upper limit that reveals a hang. Benchmarks measure the speed.
 WITHIN_S = 60.0
-# Together more than one slot may keep in its log.
-LARGE_BYTES, LARGE_COUNT = 500_000, 12
+# A slot keeps up to 5 MiB of log for a minute after a node has caught up, as in the previous test. The last trim
+# can come 2 MiB before the end, and stops at the entries that aren't applied yet.
+LARGE_BYTES, LARGE_COUNT = 500_000, 24
 
 
 @pytest.fixture(scope="module", params=[1, 16], ids=["1 slot", "16 slots"])
