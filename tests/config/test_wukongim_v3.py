@@ -151,7 +151,7 @@ HOOK = "[webhook.before_send]\nenabled = true\nhttp_addr = 'http://host/check'\n
     [("", "refuse"), ("on_timeout = 'allow'", "refuse"), ("on_timeout = 'allow'\non_error = 'allow'", "store")],
 )
 def test_the_hook_checks_all_messages_and_stores_none_that_v3_would_refuse(rules: str, on_failure: str) -> None:
-    expected = PreSendHookConfig("http://host/check?event=msg.before_send", "", 500, on_failure, (), "all")
+    expected = PreSendHookConfig("http://host/check", "", 500, on_failure, (), "all", "v3")
     assert convert(HOOK + rules).wukong.pre_send_hooks == (expected,)
 
 

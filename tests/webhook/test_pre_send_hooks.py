@@ -1,6 +1,7 @@
 """Back ends as pre-send hooks over HTTP."""
 
 import asyncio
+import hmac
 import json
 from collections.abc import AsyncIterator
 from typing import Any
@@ -11,6 +12,7 @@ import pytest
 from tests.pre_send_hooks.fake_hooks import FakeHookClient, make_request
 from tests.support.clock import FakeClock
 from tests.support.hook_endpoint import HookEndpoint, HookRequest, HookResponse, hook_endpoint
+from wukong.channel.schema.ids import ChannelId
 from wukong.config import load_config
 from wukong.limits import MAX_EDIT_BYTES
 from wukong.pre_send_hooks.hook import FAILED, PreSendHook
@@ -126,8 +128,10 @@ class Pipeline(PreSendHooks):
         super().__init__(FakeClock())
         self.configured_hooks = ConfiguredHooks(self, FakeClock())
 
-    def set_config(self, *entries: dict[str, Any]) -> None:
-        config, _ = load_config(None, {"WK_WUKONG_BEFORESEND": json.dumps(list(entries))}, local_defaults=True)
+    def set_config(self, *entries: dict[str, Any], **variables: str) -> None:
+        config, _ = load_config(
+            None, {"WK_WUKONG_BEFORESEND": json.dumps(list(entries)), **variables}, local_defaults=True
+        )
         self.configured_hooks.apply_config(config)
 
 
@@ -135,6 +139,40 @@ class Pipeline(PreSendHooks):
 async def pipeline(back_end: HookEndpoint) -> AsyncIterator[Pipeline]:
     yield (pipeline := Pipeline())
     await pipeline.configured_hooks.stop()
+
+
+async def test_a_hook_in_the_format_of_v3_gets_its_query_and_seven_fields(
+    back_end: HookEndpoint, pipeline: Pipeline
+) -> None:
+    edit = msgspec.structs.replace(
+        make_request(channel_type=1, session=0),
+        channel_id="bob",
+        channel=ChannelId(1, "bob@alice"),
+        edited=True,
+        is_user_change=True,
+    )
+    entry = {"url": back_end.url + "?key=1"}
+    for each in (entry, entry | {"format": "v3"}):
+        pipeline.set_config(each)
+        await pipeline.run(edit)
+    ours, v3 = back_end.requests
+    assert (ours.path, ours.body["channel_id"]) == ("/check?key=1", "bob")
+    assert v3.path == "/check?key=1&event=msg.before_send"
+    assert v3.raw == (
+        b'{"from_uid":"alice","channel_id":"bob@alice","channel_type":1,"client_msg_no":"no","payload":"aGk=",'
+        b'"no_persist":false,"sync_once":false}'
+    )
+
+
+@pytest.mark.parametrize(("fields", "secret"), [({}, b"shared"), ({"secret": "own"}, b"own")])
+async def test_a_hook_has_the_signature_of_v3_with_its_own_secret_or_else_that_of_the_webhook(
+    back_end: HookEndpoint, pipeline: Pipeline, fields: dict[str, str], secret: bytes
+) -> None:
+    pipeline.set_config({"url": back_end.url, **fields}, WK_WEBHOOK_SECRET="shared")
+    await pipeline.run(make_request())
+    (request,) = back_end.requests
+    signed = request.headers["x-wk-timestamp"].encode() + b"." + request.raw
+    assert request.headers["x-wk-signature"] == "sha256=" + hmac.digest(secret, signed, "sha256").hex()
 
 
 async def test_a_reloaded_configuration_keeps_unchanged_hooks(back_end: HookEndpoint, pipeline: Pipeline) -> None:

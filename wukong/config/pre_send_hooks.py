@@ -25,6 +25,10 @@ class PreSendHookConfig(NamedTuple):
     on_failure: str = "store"
     channel_types: tuple[int, ...] = ()
     sent_by: str = "clients"
+    request_format: str = ""
+    """`v3` for the request of WuKongIM v3; empty for ours."""
+    v3_secret: str = ""
+    """Replaces `webhook.secret` for this hook."""
 
     def __repr__(self) -> str:
         return _format_hook(self)
@@ -37,7 +41,10 @@ _FIELDS: Final[dict[str, tuple[str, ValueType[Any]]]] = {  # any: each has its o
     "onFailure": ("on_failure", values.choice("store", "refuse")),
     "channelTypes": ("channel_types", values.numbers(0, MAX_CHANNEL_TYPE)),
     "from": ("sent_by", values.choice("clients", "all")),
+    "format": ("request_format", values.choice("v3")),
+    "secret": ("v3_secret", values.secret),
 }
+EMPTY_SECRET: Final = "is empty, so requests would not be signed; fill in the secret, or remove this setting"
 _FIELD_NAMES: Final = {name.lower(): name for name in _FIELDS}
 
 
@@ -100,6 +107,8 @@ def _parse_entry(entry: object, path: str, errors: list[tuple[str, str]]) -> Pre
             continue
         attribute, value_type = _FIELDS[name]
         if value is None or value in ("", []):
+            if name == "secret":
+                errors.append((f"{path}.{name}", EMPTY_SECRET))
             continue
         try:
             if not all(isinstance(element, str) for element in (value if isinstance(value, list) else [value])):
@@ -112,6 +121,8 @@ def _parse_entry(entry: object, path: str, errors: list[tuple[str, str]]) -> Pre
         has_both = "has both url and plugin; remove one of them"
         errors.append((path, has_both if "url" in result else "has no url; add url: http://HOST/PATH"))
         return None
+    if "plugin" in result and result.keys() & {"request_format", "v3_secret"}:
+        errors.append((path, "is a plugin, which has no format and no secret; remove these fields"))
     return PreSendHookConfig(**result)
 
 

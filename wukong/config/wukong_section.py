@@ -240,7 +240,7 @@ class WukongConfig:
     """Like `wukong.idempotencyRetention`, but for messages that aren't stored (`no_persist`)."""
     pre_send_hooks: tuple[PreSendHookConfig, ...] = declare_key("beforeSend", hook_list, (), reloadable=True)
     """List of [pre-send hooks](pre-send-hooks.md). Each item is a URL or an object. An object specifies either `url` or
-    `plugin`, and optionally `timeout`, `onFailure`, `channelTypes` and `from`."""
+    `plugin`, and optionally `timeout`, `onFailure`, `channelTypes`, `from`, `format` and `secret`."""
     token_secrets: tuple[str, ...] = declare_key("tokenSecret", values.secrets, (), reloadable=True)
     """Shared secret for verifying [tokens that your backend signs](connecting.md#tokens-that-your-backend-signs). It
     must be at least 32 characters long and the same on all nodes."""

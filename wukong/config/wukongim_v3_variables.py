@@ -81,7 +81,7 @@ def _lost_checks(values: Mapping[str, object], config: Config) -> Iterator[tuple
     rule = hook_failure_rule(values)
     hooks = [hook for hook in config.wukong.pre_send_hooks if hook.url and hook.sent_by == "all"]
     if has_hook(values) and not any(hook.on_failure in (rule, "refuse") for hook in hooks):
-        hook = f'[{{url: "URL?event=msg.before_send", onFailure: {rule}, from: all}}]'
+        hook = f'[{{url: "URL", format: v3, onFailure: {rule}, from: all}}]'
         remedy = f"set wukong.beforeSend or WK_WUKONG_BEFORESEND to {hook} instead"
         yield f"{HOOK}.enabled", f"messages would be stored unchecked; {remedy}"
 

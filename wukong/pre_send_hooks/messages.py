@@ -80,6 +80,21 @@ class HookRequest(QuestionBody, frozen=True, gc=False, kw_only=True):
             QuestionBody(**{name: getattr(self, name) for name in QuestionBody.__struct_fields__})
         )
 
+    @property
+    def v3_body(self) -> bytes:
+        """The JSON body for a hook that was written for WuKongIM v3, whose contract forbids further fields."""
+        return msgspec.json.encode(
+            {
+                "from_uid": self.from_uid,
+                "channel_id": self.channel.id,
+                "channel_type": self.channel.type,
+                "client_msg_no": self.client_msg_no,
+                "payload": self.payload,
+                "no_persist": bool(self.no_persist),
+                "sync_once": bool(self.sync_once),
+            }
+        )
+
 
 class HookResult(NamedTuple):
     """The answer of a pre-send hook: store the message, store another payload, or refuse it."""
