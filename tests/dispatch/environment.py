@@ -65,7 +65,7 @@ class FakeGateway:
     def backlog_bytes(self, session: int) -> int:
         return self.backlog
 
-    def answer_login(self, session: int, reason: int, installation_id: str) -> None:
+    def answer_login(self, session: int, reason: int, installation_id: str, *, follows_v3: bool) -> None:
         self.login_answers[session] = reason
 
     def end_session(self, session: int, *, reason: int, text: str, close_after_ms: int) -> None: ...

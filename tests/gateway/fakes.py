@@ -65,7 +65,7 @@ class FakeSessions:
         reason = 0 if self.is_unavailable else self.refusals.get(login.uid, 1)
         if reason == 1:
             self.logged_in.append(number)
-        self.gateway.answer_login(number, reason, "")
+        self.gateway.answer_login(number, reason, "", follows_v3=False)
         self.changed.set()
 
     def logout(self, number: int, why: str, *, is_abrupt: bool = False) -> None:

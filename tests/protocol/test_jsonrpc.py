@@ -194,8 +194,8 @@ OUTPUT: dict[str, bytes] = {
     "connect response with time difference zero": encode_connack(
         Connack(1, 0, node_id=1001, server_version=5), "req-1"
     ),
-    "send response": encode_sendack(2, 1234567890123456789, 7, 1, "req-1"),
-    "send response, refused": encode_sendack(0, 5, 0, 13, "req-1"),
+    "send response": encode_sendack(Sendack(2, 1234567890123456789, 0, 7, 1), "req-1"),
+    "send response, refused": encode_sendack(Sendack(0, 5, 0, 0, 13), "req-1"),
     "recv": encode_recv(RECV, "eyJ0eXBlIjoxfQ=="),
     "recv without any flag": encode_recv(PLAIN_RECV, "eA=="),
     "recv with setting, topic, expire": encode_recv(FULL_RECV, "eA=="),
@@ -243,7 +243,8 @@ def test_a_refused_login_is_an_error_object_with_the_reason() -> None:
 def test_numbers_are_encoded_up_to_their_limits() -> None:
     recv = msgspec.structs.replace(PLAIN_RECV, message_id=-5, message_seq=2**64 - 1)
     assert sdk.packet_of(json.loads(encode_recv(recv, "eA=="))) == recv
-    assert sdk.packet_of(json.loads(encode_sendack(15, -5, 2**64 - 1, 1, "7"))) == Sendack(15, -5, 7, 2**64 - 1, 1)
+    answer = Sendack(15, -5, 7, 2**64 - 1, 1)
+    assert sdk.packet_of(json.loads(encode_sendack(answer, "7"))) == answer
     connack = Connack(1, -57, node_id=2**63, server_version=5)
     assert sdk.packet_of(json.loads(encode_connack(connack, sdk.LOGIN_ID))) == connack
 

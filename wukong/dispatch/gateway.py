@@ -86,8 +86,10 @@ class Gateway(Protocol):
         """Size of what waits to be sent to the process that has a session's connection."""
         ...
 
-    def answer_login(self, session: int, reason: int, installation_id: str) -> None:
-        """Answer a login with a CONNACK. Reason 0: the outcome is unknown, so make the client connect again."""
+    def answer_login(self, session: int, reason: int, installation_id: str, *, follows_v3: bool) -> None:
+        """Answer a login with a CONNACK. Reason 0: the outcome is unknown, so make the client connect again.
+
+        follows_v3: the cluster's setting, which the connection keeps. A gateway's own configuration may differ."""
         ...
 
     def end_session(self, session: int, *, reason: int, text: str, close_after_ms: int) -> None:

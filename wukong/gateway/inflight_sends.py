@@ -6,8 +6,6 @@ from uuid import uuid4
 
 from wukong.gateway.options import GatewayOptions
 from wukong.limits import HELD_SENDS_BYTES, HELD_SENDS_COUNT
-from wukong.protocol import jsonrpc
-from wukong.protocol.codec import encode_sendack
 from wukong.protocol.connection import Connection, SendReceived
 from wukong.protocol.packets import Send, Sendack
 
@@ -87,13 +85,8 @@ class InflightSends:
             self.in_flight -= 1
             if not self.has_capacity:
                 self.has_capacity = self._in_flight_bytes < self._options.sends_in_flight_bytes
-        message_id, message_seq, reason = packet.message_id, packet.message_seq, packet.reason_code
-        if connection.is_json:
-            request_id = self._requests.pop(packet.client_seq, "") if self._requests is not None else ""
-            return jsonrpc.encode_sendack(
-                packet.flags, message_id, message_seq, reason, request_id, packet.payload_crc32
-            )
-        return encode_sendack(packet.flags, message_id, packet.client_seq, message_seq, reason, connection.version)
+        request_id = self._requests.pop(packet.client_seq, "") if self._requests is not None else ""
+        return connection.encode_sendack(packet, request_id)
 
     def clear(self) -> None:
         self.held = None

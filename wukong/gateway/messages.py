@@ -169,6 +169,7 @@ class LoginResult(_Message, tag=4):
     session: int
     reason: int
     installation_id: str = ""
+    follows_v3: bool = False
 
 
 class EndSession(_Message, tag=5):

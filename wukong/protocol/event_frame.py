@@ -7,6 +7,11 @@ from wukong.protocol.codec import encode
 from wukong.protocol.packets import LATEST_VERSION, Event
 
 
+def oldest_event_version(*, follows_v3: bool) -> int:
+    """The first version of WKProto whose clients get EVENT packets. Older clients fail on the packet type."""
+    return 4 if follows_v3 else 5
+
+
 class StreamedMessage(NamedTuple):
     """The message to which the event of a stream belongs. channel_id: the stored one."""
 
@@ -33,7 +38,7 @@ class SharedEvent:
         self._json_text = b""
 
     def frame(self) -> bytes:
-        """Encode the EVENT for WKProto. Only for clients of version 5 and up: older ones fail on the packet type."""
+        """Encode the EVENT for WKProto, for clients from `oldest_event_version` on."""
         if not self._frame:
             self._frame = encode(self.packet, LATEST_VERSION)
         return self._frame

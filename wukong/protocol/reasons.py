@@ -52,6 +52,11 @@ def reason_text(code: int) -> str:
     return "Reason" + "".join(word.capitalize() for word in name.split("_"))
 
 
+def v3_reason_text(code: int) -> str:
+    """Name of a reason code as WuKongIM v3 spells it in JSON-RPC errors; `UNKNOWN[77]` for an unknown code."""
+    return reason_text(code).replace("ChannelId", "ChannelID") if code in ReasonCode else f"UNKNOWN[{code}]"
+
+
 _REFUSALS: dict[int, str] = {
     ReasonCode.SUBSCRIBER_NOT_EXIST: "the sender is not a member of the channel",
     ReasonCode.IN_BLACKLIST: "the sender is on the channel's denylist",
