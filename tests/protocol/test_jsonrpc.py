@@ -2,6 +2,7 @@ import json
 from typing import Any
 
 import msgspec
+import msgspec
 import pytest
 
 from tests.protocol.cases import vectors
@@ -87,7 +88,10 @@ def test_recorded_client_messages_are_decoded(row: dict[str, Any]) -> None:
     request_id = value.get("id") if isinstance(value, dict) else None
     if row["what"] in OURS or not row["server_2.2.5"].startswith("error"):
         message = decode_client_message(text)
-        assert message.packet == (OURS.get(row["what"]) or recorded_packet(row["server_2.2.5"]))
+        packet = message.packet
+        if isinstance(packet, Connect) and "version" not in value["params"]:
+            packet = msgspec.structs.replace(packet, version=5)  # the latest one of v2.2.5
+        assert packet == (OURS.get(row["what"]) or recorded_packet(row["server_2.2.5"]))
         assert message.request_id == request_id
         assert message.payload_as_json == (row["what"] in ("send, object payload", "connect with snake_case keys"))
         return
@@ -176,7 +180,7 @@ def test_a_connect_without_a_version_means_the_latest(version: int | None) -> No
     text = json.dumps({"method": "connect", "id": "1", "params": {"uid": "u", "version": version}})
     packet = decode_client_message(text.encode()).packet
     assert isinstance(packet, Connect)
-    assert packet.version == 5
+    assert packet.version == 6
 
 
 def test_a_payload_value_that_is_not_valid_utf_8_is_a_protocol_error() -> None:
