@@ -64,7 +64,9 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.NOT_ALLOW_SEND: "only moderators may post in the channel, or a pre-send hook has refused the message",
     ReasonCode.NOT_IN_WHITELIST: "the channel has an allowlist, and the sender is not on it",
     ReasonCode.BAN: "the channel is banned",
-    ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: "clients may not send to this channel type (wukong.clientChannelTypes)",
+    ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: (
+        "clients may not send to this channel type (wukong.clientChannelTypes), or it is a thread or agent group"
+    ),
     ReasonCode.DISBAND: "the channel was disbanded",
     ReasonCode.SEND_BAN: "the channel or the sender is muted (send_ban is set)",
     ReasonCode.IDEMPOTENCY_CONFLICT: "another sender's stream already uses this client_msg_no; choose a unique value",
