@@ -58,7 +58,7 @@ class Members(Calls):
             channel.ever_send_banned = True
         if self.settings.format < 3 and command.info and (bits := model_legacy.send_ban_copy(channel, command.info)):
             version = self._copy("", COPY_USER, [command.channel.id], bits)
-        create_conversations = command.create_conversations and command.channel.type != LIVE
+        create_conversations = command.create_conversations and (command.channel.type != LIVE or self._has_v3_lists())
         listed = normalize_uids(command.add)
         if not command.reset:
             self._replace_members(channel, set(), listed, create_conversations)
@@ -77,6 +77,9 @@ class Members(Calls):
             if channel.ever_send_banned:
                 version = self._restricted(command.channel.id)
         return Reply(version=version)
+
+    def _has_v3_lists(self) -> bool:
+        return self.settings.api_version == 3 and self.settings.format >= 16
 
     def _is_staged(self, command: commands.PutChannel | commands.UpdateList, number: int) -> bool:
         stages = self.staged.get(command.channel, {}).get(number, ())
@@ -193,10 +196,12 @@ class Members(Calls):
             self.now_ms,
             conversation.exists or create_conversations,
         )
+        conversation.reports_removal &= not conversation.exists
 
     def _leave_conversation(self, channel: Channel, uid: str) -> None:
         conversation = channel.conversations.setdefault(uid, ConversationState(exists=False))
-        if not conversation.exists and not conversation.hidden and channel.id.type in (TEMP, LIVE):
+        is_kept = conversation.exists or conversation.hidden or conversation.reports_removal
+        if not is_kept and channel.id.type in (TEMP, LIVE):
             del channel.conversations[uid]
         elif not conversation.exists:
             conversation.move(read=len(channel.chat))
@@ -228,7 +233,9 @@ class Members(Calls):
             self._leave(channel, uid)
         for uid in set(command.uids) - set(channel.implicit()):
             if self.settings.format >= 3 and uid in channel.conversations:
-                channel.conversations[uid].exists = False
+                conversation = channel.conversations[uid]
+                if conversation.exists:
+                    conversation.exists, conversation.reports_removal = False, self._has_v3_lists()
             elif self.settings.format < 3 and command.channel.type != LIVE:
                 channel.conversations.pop(uid, None)
         if removed:

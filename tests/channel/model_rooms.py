@@ -32,7 +32,7 @@ class Rooms(Members, Users):
         channel = self.channel(command.channel)
         before, permanent = dict(channel.temporary), channel.members() - set(channel.temporary)
         uids = [uid for uid in normalize_uids(command.uids) if uid not in permanent]
-        self._on_PutChannel(commands.PutChannel(channel.id, None, uids))
+        self._on_PutChannel(commands.PutChannel(channel.id, None, uids, create_conversations=False))
         channel.temporary |= {uid: max(self.now_ms, before.get(uid, 0) + 1) for uid in uids}
         return Reply()
 

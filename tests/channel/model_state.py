@@ -86,6 +86,7 @@ class ConversationState:
     active_ms: int = 0
     is_opened: bool = False
     hidden: int = 0
+    reports_removal: bool = False
 
     def move(self, *, read: int = 0, deleted: int = 0) -> None:
         """Move positions forward, and across absences that directly follow them."""

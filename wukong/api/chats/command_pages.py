@@ -16,6 +16,7 @@ from wukong.channel.messages.messages import message_size_bytes
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import decode_user
+from wukong.channel.state import State
 from wukong.channel.users.command_messages import has_unacknowledged_sync, parts_with_named_commands, pending_commands
 from wukong.limits import MIB
 from wukong.util.work_queue import TimeSlice
@@ -37,11 +38,11 @@ class CommandPages:
         self._slots = slots
 
     async def read_page(
-        self, uid: str, limit: int, limit_bytes: int = RESPONSE_PAYLOAD_BYTES
+        self, uid: str, limit: int, limit_bytes: int = RESPONSE_PAYLOAD_BYTES, *, skips_disbanded: bool = False
     ) -> list[tuple[Message, ChannelId]]:
         """Read a user's unacknowledged command messages in order, and store how far they were read, for the ack.
 
-        The page ends with the message that reaches limit_bytes."""
+        The page ends with the message that reaches limit_bytes. skips_disbanded: omit disbanded channels."""
         # The acknowledgement deletes a row with the uid for each message.
         remaining = min(page_size(limit, DEFAULT_LIMIT, MAX_LIMIT), POSITIONS_LIMIT_BYTES // len(uid.encode()))
         found: list[tuple[ChannelId, list[Message]]] = []
@@ -53,7 +54,8 @@ class CommandPages:
             if remaining <= 0 or payload_bytes >= limit_bytes or id_bytes >= POSITIONS_LIMIT_BYTES:
                 break
             state = self._slots.local_slot_state(slot)
-            for channel, pending in pending_commands(state, uid, limit=remaining, parts=parts):
+            wanted = [part for part in parts if not _is_disbanded(state, part)] if skips_disbanded else parts
+            for channel, pending in pending_commands(state, uid, limit=remaining, parts=wanted):
                 totals = list(accumulate(map(message_size_bytes, pending), initial=payload_bytes))
                 messages = pending[: bisect_left(totals, limit_bytes)]
                 found.append((channel, messages))
@@ -92,3 +94,8 @@ class CommandPages:
         reply = await self._slots.execute(uid, AcknowledgeSync(uid))
         commands = [(channel.id, AcknowledgeCommands(channel, uid, seq)) for channel, seq in reply.positions or []]
         await self._slots.execute_all(commands)
+
+
+def _is_disbanded(state: State, part: bytes) -> bool:
+    head = state.peek_head(part)
+    return head is not None and head.disband

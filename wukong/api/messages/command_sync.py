@@ -15,7 +15,7 @@ from wukong.api.http.body import Int, Uint64
 from wukong.api.http.fields import Required
 from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, post
-from wukong.channel.messages.views.dialects import Dialect
+from wukong.channel.messages.views.dialects import V3, Dialect
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, peer_of
 from wukong.channel.shapes import MessageShape, shape_messages
@@ -61,7 +61,7 @@ class CommandSync:
         """
         require(body.uid, "用户uid不能为空！")
         refuse_if(body.limit < 0, "limit不能为负数！")
-        commands = await self._pages.read_page(check_id(body.uid), body.limit)
+        commands = await self._pages.read_page(check_id(body.uid), body.limit, skips_disbanded=dialect is V3)
         largest_bytes = max([len(message.payload) for message, _ in commands], default=0)
         pieces = batched(commands, min(_PIECE_MESSAGES, 1 + _PIECE_BYTES // (1 + largest_bytes)))
         # Each encoded piece stands for its messages.

@@ -66,6 +66,8 @@ class Dialect(NamedTuple):
     """A request may name a chat of two `alice@bob`."""
     counts_removed: bool
     """Erased and recalled messages count as unread."""
+    lists_rooms: bool
+    """Live rooms and temporary channels are listed for members who have a conversation."""
 
 
 # apply judges a user's commands by the first seven rows of CALLS, so a change there needs a new log format.
@@ -83,6 +85,7 @@ _TABLE: Final[dict[str, tuple[Any, Any, Any]]] = {
     "names_peer":           (False,                 True,                  False),
     "accepts_both_uids":    (False,                 True,                  False),
     "counts_removed":       (True,                  True,                  False),
+    "lists_rooms":          (False,                 True,                  False),
 }
 # fmt: on
 
