@@ -1,5 +1,6 @@
 """The components of the API that have several users: routes, console, plugins, the demo and periodic tasks."""
 
+from collections.abc import Callable
 from pathlib import Path
 
 from wukong.api.admin.bots import Bots
@@ -61,6 +62,7 @@ class UseCases:
         sends_app_commands: bool = False,
         is_command_sync_on: bool = True,
         requires_tokens: bool = False,
+        accepts_signed_tokens: Callable[[], bool] = lambda: False,
         pushes: DeliveryFacts | None = None,
         probes: LatencyProbes | None = None,
         indexer: SearchIndex | None = None,
@@ -82,7 +84,7 @@ class UseCases:
         )
         app_commands = AppCommands(self.slots, is_enabled=sends_app_commands)
         self.events = Events(self.slots)
-        self.users = Users(self.slots)
+        self.users = Users(self.slots, accepts_signed_tokens)
         self.revocations = Revocations(self.slots)
         self.reports = Reports(self.slots)
         self.report_lists = ReportLists(self.slots)

@@ -20,6 +20,20 @@ SESSION_NUMBER_STEP: Final = 128
 """Largest number of gateways of a node. Gateway i numbers its sessions i, i + 128, …, so that a session's number tells
 its gateway, and workers and fronts can come and go."""
 
+_NODE_SHIFT: Final = 43
+"""Ten bits of the node's id follow, so session numbers stay below 2^53, where JavaScript's numbers are exact."""
+_START_SHIFT: Final = 33
+"""Leaves room for 67 million logins per gateway before the range of the node's next start begins."""
+_STARTS_COUNT: Final = 512
+"""Successive starts with a range of their own. They fill half of the node's numbers, so the last one has room too."""
+
+
+def first_session_number(node: int, start_number: int) -> int:
+    """The number of a core's first session. Each node, and each of its recent starts, has a range of its own.
+
+    So a number identifies a session in the whole cluster, and one from before a restart matches no new session."""
+    return (node << _NODE_SHIFT) + (start_number % _STARTS_COUNT << _START_SHIFT) + 1
+
 
 class Place(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Channel and seq of a command message, which travel with its push and come back with its RECVACK.

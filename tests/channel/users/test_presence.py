@@ -21,6 +21,7 @@ from wukong.channel.schema.replies import IMPORT_CONFLICT
 from wukong.channel.schema.row_keys import LAST_SESSION_END
 from wukong.channel.users import presence
 from wukong.channel.users.presence import is_session_sweep_due
+from wukong.channel.users.tokens import EARLIER_TOKEN_MS, EARLIER_TOKENS_COUNT
 
 
 @pytest.mark.parametrize(("version", "expected"), [(1, 3), (NEWEST_FORMAT, 11)])
@@ -91,9 +92,9 @@ def test_a_token_can_leave_the_earlier_ones_valid(version: int, expected: list[b
 
 def test_earlier_tokens_are_limited_in_number_and_time() -> None:
     slot = Slot(token_auth_on=True)
-    tokens = [b"%d" % number for number in range(presence.EARLIER_TOKENS_COUNT + 2)]
+    tokens = [b"%d" % number for number in range(EARLIER_TOKENS_COUNT + 2)]
     set_tokens(slot, *tokens)
-    slot.now_ms += presence.EARLIER_TOKEN_MS - 1
+    slot.now_ms += EARLIER_TOKEN_MS - 1
     assert accepted(slot, *tokens) == tokens[1:]
     slot.now_ms += 1
     assert accepted(slot, *tokens) == tokens[-1:]

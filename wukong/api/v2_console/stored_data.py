@@ -31,6 +31,7 @@ from wukong.api.v2_console.nodes import ClusterRoutes, ConsoleSlot, path_int
 from wukong.channel.channel_ranges import ChannelRange
 from wukong.channel.commands import LIST_ALLOW, LIST_DENY
 from wukong.channel.messages.views.dialects import V2
+from wukong.channel.queries import Device
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Head
@@ -44,7 +45,7 @@ _MEMBERS_PAGE = 1_000
 _MAX_CHANNELS = 10_000
 _MAX_TYPE = 255
 # Of one user: one for each device flag.
-_MAX_DEVICES = 256
+_MAX_DEVICES = 1_000
 
 _TYPE_FORMATS = {PERSON: "个人", GROUP: "群组", CUSTOMER_SERVICE: "客服", COMMUNITY: "社区", INFO: "资讯", DATA: "数据"}
 _FLAG_FORMATS = {0: "APP", 1: "WEB", 2: "PC"}
@@ -238,7 +239,7 @@ class StoredDataRoutes:
             # The next page starts with the next user.
             last = entries[-1].device
             own, _ = await self._full_scan.find_devices(uid=last.uid, device_flag=query.device_flag, limit=_MAX_DEVICES)
-            entries += [each for each in own if each.device.device_flag > last.device_flag]
+            entries += [each for each in own if _place(each.device) > _place(last)]
         return {"total": len(entries), "more": int(more), "data": [_device(entry) for entry in entries]}
 
     @get("/cluster/conversations", has_cors=False)
@@ -512,16 +513,23 @@ def _user(entry: UserEntry) -> dict[str, Any]:
     }
 
 
+def _place(device: Device) -> tuple[int, str]:
+    """The position of a device among those of its user."""
+    return device.device_flag, device.device_id
+
+
 def _device(entry: DeviceEntry) -> dict[str, Any]:
     device = entry.device
+    name = f"{device.uid}-{device.device_flag}" + (f"-{device.device_id}" if device.device_id else "")
     return {
-        "id": fnv1a_64(f"{device.uid}-{device.device_flag}".encode()),
+        "id": fnv1a_64(name.encode()),
         "uid": device.uid,
         "token": MASK,
         "device_flag": device.device_flag,
         "device_flag_format": _FLAG_FORMATS.get(device.device_flag, _UNKNOWN),
         "device_level": device.level,
         "device_level_format": _LEVEL_FORMATS.get(device.level, _UNKNOWN),
+        "device_id": device.device_id,
         "conn_count": entry.sessions,
         **_NOT_COUNTED,
         **_NO_TIMES,

@@ -26,7 +26,7 @@ class Change(NamedTuple):
     number: int = 0
     """The seq of a message, or the device flag of a token or a logout, which is -1 for all devices."""
     name: str = ""
-    """The id of a file, or the name of a rule or a plugin."""
+    """The id of a file or a device, or the name of a rule or a plugin."""
 
 
 class Details(NamedTuple):

@@ -35,7 +35,7 @@ HARMLESS_COMMANDS: Final[frozenset[type[commands.Command]]] = frozenset((
     commands.SetFollowers, commands.AdvanceFollower, commands.CountReport, commands.CountUpload,
     # A restore ends all sessions, and forms a new cluster.
     commands.OpenSession, commands.CloseSession, commands.DeleteEndedSessions,
-    commands.StartIncarnation, commands.EndIncarnation,
+    commands.StartIncarnation, commands.EndIncarnation, commands.QuitSession,
     commands.PutNode, commands.AdmitNode, commands.RecordDuplicateNode,
     commands.StartNodeRemoval, commands.FinishNodeRemoval,
     commands.RaiseFormat, commands.RaiseContentEpoch, commands.SetInstallationId, commands.ClaimFileStore,
@@ -212,10 +212,11 @@ class Restrictions:
     def _read_user(self, command: commands.Command) -> bool:
         match command:
             case commands.SetToken(uid, device_flag) | commands.ImportToken(uid, device_flag):
-                self._switch(Change("token", uid, number=device_flag))
-            case commands.QuitDevices(uid, device_flags):
+                self._switch(Change("token", uid, number=device_flag, name=getattr(command, "device_id", "")))
+            case commands.QuitDevices(uid, device_flags) | commands.QuitDevice(uid, device_flags):
                 # The route takes one flag, or all of them.
-                self._switch(Change("logout", uid, number=device_flags[0] if len(device_flags) == 1 else -1))
+                device_flag = device_flags[0] if len(device_flags) == 1 else -1
+                self._switch(Change("logout", uid, number=device_flag, name=getattr(command, "device_id", "")))
             case commands.RevokeTokens(uid):
                 self._switch(Change("revocation", uid))
             case commands.RestrictUser(uid, kind, is_on, until_ms):

@@ -15,8 +15,10 @@ from wukong.constants import LOCKED
 from wukong.limits import (
     DAY_MS,
     FILE_SECRET_BYTES,
+    MAX_DEVICE_ID_BYTES,
     MAX_EVENT_PAYLOAD_BYTES,
     MAX_FILE_BYTES,
+    MAX_LOGOUT_TEXT_BYTES,
     MAX_MEDIA_TYPE_BYTES,
     MAX_NODE_ID,
     MAX_REASON_CHARS,
@@ -66,6 +68,8 @@ FileDigest = Annotated[bytes, "len({0}) in (0, 32)"]
 FileSecret = Annotated[bytes, f"len({{0}}) in (0, {FILE_SECRET_BYTES})"]
 MediaType = Annotated[str, max_utf8_bytes(MAX_MEDIA_TYPE_BYTES)]
 Reason = Annotated[str, max_length(MAX_REASON_CHARS)]
+DeviceId = Annotated[str, max_utf8_bytes(MAX_DEVICE_ID_BYTES)]
+LogoutText = Annotated[str, max_utf8_bytes(MAX_LOGOUT_TEXT_BYTES)]
 EventData = Annotated[bytes, max_length(MAX_EVENT_PAYLOAD_BYTES)]
 EventText = Annotated[str, max_length(MAX_EVENT_PAYLOAD_BYTES)]
 

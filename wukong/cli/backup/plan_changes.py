@@ -54,6 +54,8 @@ _DESCRIPTIONS: Final[dict[Kind, tuple[int, str]]] = {
 }
 """The limit of lines and the text of each kind, in the order of the plan."""
 
+_NAME_FIELDS: Final = {"deleted_file": "file", "logout": "device_id", "token": "device_id"}
+
 
 def describe_changes(found: Restrictions) -> list[str]:
     lines = []
@@ -72,6 +74,8 @@ def _describe(change: Change, details: Details, found: Restrictions) -> str:
     who = f"user {printable(uid)}" if uid else place
     where = f" in {place}" if place else ""
     text = _DESCRIPTIONS[kind][1].format(who=who, place=place, where=where, number=number, name=printable(name))
+    if kind in ("logout", "token") and name:
+        text += f" and device_id {printable(name)}"
     if kind == "ban" and channel and channel.type == PERSON:
         text += " with /channel/info"
     if kind == "erasure" and not channel:
@@ -96,7 +100,7 @@ def _to_json(change: Change, details: Details, found: Restrictions) -> dict[str,
         channels = sorted(found.erased_channels.get(change.uid, ()))
         value["channels"] = [{"channel_id": each.id, "channel_type": each.type} for each in channels]
     if change.name:
-        value["file" if change.kind == "deleted_file" else change.kind] = change.name
+        value[_NAME_FIELDS.get(change.kind, change.kind)] = change.name
     if details.until_ms:
         value["until_ms"] = details.until_ms
     if change.kind in ("logout", "token"):
