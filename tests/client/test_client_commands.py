@@ -42,3 +42,19 @@ async def test_commands_are_delivered_once_and_delay_no_message(tmp_path: Path) 
                 assert sorted(received) == sorted(expected), client.uid
             assert cid.positions["g", GROUP] == 5
     await asyncio.to_thread(server.stop)
+
+
+@pytest.mark.slow
+async def test_a_clients_own_command_hides_no_message_with_the_same_seq(tmp_path: Path) -> None:
+    server = ServerProcess(tmp_path, {"wukong": {"apiVersion": 3}})
+    await asyncio.to_thread(server.start)
+    try:
+        async with asyncio.timeout(60), connect(server.ws_url, "ann") as ann, connect(server.ws_url, "ben") as ben:
+            command = await ann.send("ben", ChannelType.PERSON, "do it", sync_once=True)
+            assert (await anext(ben)).sync_once
+            first = await ben.send("ann", ChannelType.PERSON, "one")
+            await ben.send("ann", ChannelType.PERSON, "two")
+            assert command.message_seq == first.message_seq == 1
+            assert (await anext(ann)).text == "one"
+    finally:
+        server.kill()

@@ -66,7 +66,8 @@ def test_with_the_api_of_v3_public_events_have_the_other_users_uid_and_their_off
     slot, chat = Slot(api_version=3), ChannelId(1, "a@b")
     env.dispatcher._state_of = lambda _: slot.state
     env.connect(0, "a")
-    env.connect(1, "b")
+    env.connect(1, "b", version=4)
+    env.connect(2, "b", version=3)
     slot.do(SendMessage(chat, False, "a", b"", "n", setting=SETTING_STREAM, trusted=True))
     for text, lane, visibility in (("é", "main", ""), ("secret", "tool", "private"), ("x", "main", "public")):
         fields: dict[str, Any] = {"visibility": visibility, "text": text, "once": True}
@@ -80,6 +81,7 @@ def test_with_the_api_of_v3_public_events_have_the_other_users_uid_and_their_off
         ("é", "a", "1", 0, 1),
         ("é", "b", "1", 0, 0),
     ]
+    assert {type(json.loads(each.packet.data)["message_id"]) for each, _ in env.gateway.events} == {str}
 
 
 def test_only_clients_of_json_rpc_get_the_offsets_of_deltas(env: DispatchEnvironment) -> None:

@@ -27,24 +27,26 @@ def includes_members(channel: ChannelId, explicit: Iterable[str] | None) -> bool
     return explicit is None and channel.type not in (PERSON, AGENT)
 
 
-def recv_fields_for_others(effect: FanOut, *, names_system_account: bool = False) -> tuple[str, str, int]:
-    """Return (from_uid, channel_id, flags) of the RECV for all users but the sender."""
+def recv_fields_for_others(effect: FanOut, *, follows_v3: bool = False) -> tuple[str, str, int]:
+    """Return (from_uid, channel_id, flags) of the RECV for all users but the sender.
+
+    follows_v3: name the system account, and add no suffix to the channel of a command."""
     message, channel = effect.message, effect.channel
-    from_uid = "" if message.from_uid == SYSTEM_UID and not names_system_account else message.from_uid
+    from_uid = "" if message.from_uid == SYSTEM_UID and not follows_v3 else message.from_uid
     flags = message.flags & _PUSHED_FLAGS
     if channel.type == PERSON:
         # The receiver sees the sender as the channel.
         return from_uid, from_uid, flags
     if channel.type == AGENT:
         return from_uid, split_pair(channel.id)[1], flags
-    if message.recipients is not None and effect.is_cmd:
+    if message.recipients is not None and effect.is_cmd and not follows_v3:
         return from_uid, channel.id + CMD_SUFFIX, flags
     return from_uid, channel.id, flags
 
 
-def recv_fields_for_sender(effect: FanOut) -> tuple[str, str, int]:
+def recv_fields_for_sender(effect: FanOut, *, follows_v3: bool = False) -> tuple[str, str, int]:
     """Return (from_uid, channel_id, flags) of the RECV for the sender's other devices: without a red dot."""
-    from_uid, channel_id, flags = recv_fields_for_others(effect)
+    from_uid, channel_id, flags = recv_fields_for_others(effect, follows_v3=follows_v3)
     if effect.channel.type == PERSON:
         peer = peer_of(effect.channel.id, effect.message.from_uid)
         channel_id = from_uid if peer == effect.message.from_uid else peer
@@ -56,7 +58,7 @@ class _EventData(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     channel_id: str
     channel_type: int
     from_uid: str
-    message_id: int
+    message_id: int | str
     event_key: str
     msg_event_seq: int
     stream_status: str
@@ -79,14 +81,14 @@ def encode_event_data(effect: EventPush, text_offset: int | None = None) -> byte
     """Encode the JSON data of an EVENT that updates a streamed message.
 
     All recipients see the channel_id of the request."""
-    return _encode_data(_event_data(effect, effect.shown_id, text_offset))
+    return _encode_data(_event_data(effect, effect.shown_id, effect.message_id, text_offset))
 
 
 def encode_v3_event_data(effect: EventPush, channel_id: str, message_seq: int | None) -> bytes:
     """As `encode_event_data`, with the fields that apps of WuKongIM v3 read. message_seq: None if it is not stored."""
     return _encode_data(
         _V3EventData(
-            *msgspec.structs.astuple(_event_data(effect, channel_id, effect.text_offset)),
+            *msgspec.structs.astuple(_event_data(effect, channel_id, str(effect.message_id), effect.text_offset)),
             event_id=effect.event_id,
             event_type=effect.event_type,
             timestamp=effect.occurred_at,
@@ -95,13 +97,13 @@ def encode_v3_event_data(effect: EventPush, channel_id: str, message_seq: int | 
     )
 
 
-def _event_data(effect: EventPush, channel_id: str, text_offset: int | None) -> _EventData:
+def _event_data(effect: EventPush, channel_id: str, message_id: int | str, text_offset: int | None) -> _EventData:
     return _EventData(
         effect.client_msg_no,
         channel_id,
         effect.channel.type,
         effect.from_uid,
-        effect.message_id,
+        message_id,
         effect.event_key,
         effect.seq,
         effect.status,

@@ -43,4 +43,5 @@ REPLACED: Final = CloseReason(login.REPLACED, CloseCode.NORMAL, "", "the same de
 RECONNECT: Final = CloseReason(login.RECONNECT, CloseCode.TRY_AGAIN, "dropped", "the client has to reconnect")
 FENCED: Final = CloseReason(login.FENCED, CloseCode.TRY_AGAIN, "dropped", "all clients have to reconnect")
 STOPPED: Final = CloseReason(login.STOPPED, CloseCode.RESTART, "", "the node is stopping")
+CLIENT_LEFT: Final = CloseReason(login.CLIENT_CLOSED, CloseCode.NORMAL, "", "the client has sent DISCONNECT")
 CLIENT_CLOSED: Final = CloseReason(login.CLIENT_CLOSED, CloseCode.NORMAL, "", "the client has sent CLOSE")

@@ -226,7 +226,7 @@ class LocalConnections:
             info.out_packet_bytes,
             _DEVICES.get(session.device_flag, _UNKNOWN_DEVICE) + level,
             session.device_id,
-            session.version,
+            info.version,
             _LOCAL,
             self.node_id,
             self.node_id,
