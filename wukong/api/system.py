@@ -1,4 +1,4 @@
-"""Routes for a node's health, the addresses that clients connect to, and statistics of the process."""
+"""Routes for a node's health, and statistics of the process."""
 
 from typing import Annotated, Any, Final, Literal
 
@@ -9,8 +9,7 @@ from wukong.api.admin.connections import ConnectionShape, ConnectionsQuery, Loca
 from wukong.api.data.node_rpc import NodeQuery, NodeRpc
 from wukong.api.http import responses
 from wukong.api.http.body import Int
-from wukong.api.http.request import BAD_FORMAT
-from wukong.api.http.route import get, post, routes_of
+from wukong.api.http.route import get, routes_of
 from wukong.api.options import ApiOptions
 from wukong.constants import WUKONG_USER_AGENT
 
@@ -48,25 +47,6 @@ class MigrateShape(msgspec.Struct):
     try_count: Annotated[int, "Always 0"]
 
 
-class RouteQuery(msgspec.Struct):
-    uid: Annotated[str, "No effect: every node accepts every user"] = ""
-    intranet: Annotated[Int, "1: the address for clients in the server's own network"] = 0
-
-
-class BatchQuery(msgspec.Struct):
-    intranet: Annotated[Int, "1: the address for clients in the server's own network"] = 0
-
-
-class RouteShape(msgspec.Struct, frozen=True):
-    tcp_addr: Annotated[str, "HOST:PORT for apps that connect over TCP"]
-    ws_addr: Annotated[str, "ws:// URL for web pages and mini programs"]
-    wss_addr: Annotated[str, "wss:// URL for pages loaded over HTTPS"]
-
-
-class RouteBatchShape(RouteShape, frozen=True):
-    uids: Annotated[list[str] | None, "Users to whom the addresses apply"]
-
-
 class System:
     def __init__(self, options: ApiOptions) -> None:
         self._options = options
@@ -99,28 +79,6 @@ class System:
     async def migrate_result(self) -> MigrateShape:
         """Get the status of WuKongIM's migration of version 1 data. Wukong has no such migration."""
         return MigrateShape("running", "", None, 0)
-
-    @get("/route")
-    async def route(self, query: RouteQuery) -> RouteShape:
-        """Get the address that a client should connect to.
-
-        This is the front with the fewest clients, or this node if there are no fronts.
-        """
-        return RouteShape(*self._route(query.intranet))
-
-    @post("/route/batch", example=["alice", "bob"], malformed=BAD_FORMAT, is_change=False, can_repeat=True)
-    async def routes(self, body: list[str] | None, query: BatchQuery) -> list[RouteBatchShape]:
-        """Get the connection address for several users."""
-        return [RouteBatchShape(*self._route(query.intranet), body)]
-
-    def _route(self, intranet: int) -> tuple[str, str, str]:
-        own, front = self._options.addresses, self._options.next_front()
-        if intranet == 1:
-            return (front and front.intranet_tcp_addr) or own.intranet_tcp, "", ""
-        if front is None:
-            return own.tcp, own.ws, own.wss
-        # Fall back to this node for listeners that the front does not have.
-        return front.tcp_addr or own.tcp, front.ws_addr or own.ws, front.wss_addr or own.wss
 
 
 def health_routes(options: ApiOptions) -> list[web.RouteDef]:

@@ -6,11 +6,11 @@ from typing import Any
 
 import msgspec
 
+from tests.api.calls import Api
 from tests.support.clock import FakeClock
 from wukong.api.admin.fronts import FrontTable
 from wukong.api.monitoring.status import FrontStatus
 from wukong.api.options import Addresses, ApiOptions
-from wukong.api.system import System
 from wukong.fronts.handshake import Addresses as FrontAddresses
 
 
@@ -55,15 +55,16 @@ def test_fronts_with_the_same_number_both_get_clients() -> None:
     assert {table.choose_for_client().tcp_addr for _ in range(12)} == {"other:5100", "front7:5100"}  # type: ignore[union-attr]
 
 
-def test_route_returns_a_front_if_there_is_one() -> None:
+async def test_route_returns_a_front_if_there_is_one() -> None:
     own = Addresses("node:5100", "ws://node:5200", "wss://node:5210", "10.0.0.99:5100")
 
-    def route(front: FrontStatus | None, intranet: int = 0) -> tuple[str, str, str]:
-        return System(ApiOptions(addresses=own, next_front=lambda: front))._route(intranet)
+    async def route(front: FrontStatus | None, intranet: int = 0) -> tuple[str, ...]:
+        async with Api(options=ApiOptions(addresses=own, next_front=lambda: front)) as api:
+            return tuple((await api.get(f"/route?intranet={intranet}")).values())
 
     (front,) = create_table(1, fake_front(7, 0))[0].all()
-    assert route(None) == ("node:5100", "ws://node:5200", "wss://node:5210")
+    assert await route(None) == ("node:5100", "ws://node:5200", "wss://node:5210")
     # Web pages that use https need wss, which this front does not have.
-    assert route(front) == ("front7:5100", "ws://front7:5200", "wss://node:5210")
-    assert route(front, intranet=1) == ("10.0.0.7:5100", "", "")
-    assert route(msgspec.structs.replace(front, intranet_tcp_addr=""), intranet=1) == ("10.0.0.99:5100", "", "")
+    assert await route(front) == ("front7:5100", "ws://front7:5200", "wss://node:5210")
+    assert await route(front, intranet=1) == ("10.0.0.7:5100", "", "")
+    assert await route(msgspec.structs.replace(front, intranet_tcp_addr=""), intranet=1) == ("10.0.0.99:5100", "", "")

@@ -11,20 +11,19 @@ from typing import Final
 from wukong.api.data.slots import Slots
 from wukong.channel.copies import settings_version
 from wukong.channel.messages.changes import content_epoch
-from wukong.channel.users.download_keys import key_generation
+from wukong.channel.users.forgetting import forgotten_users
 from wukong.limits import SECOND_MS
 
 _STAMPS_COUNT: Final = 1_000_000
 _NS_PER_STAMP: Final = 1_000
 
 
-def present_stamp(slots: Slots, uid: str) -> int:
-    """The stamp of a user's list after a barrier over all slots; 0 if some slot keeps no trace of removals."""
+def present_stamp(slots: Slots) -> int:
+    """The stamp of lists that are read after a barrier over all slots; 0 if some slot keeps no trace of removals."""
     states = slots.local_states
     if not all(state.settings.keeps_v3_lists for state in states):
         return 0
-    # Forgetting a user raises the generation of their download keys.
-    facts = settings_version(states[0]), content_epoch(states[0]), key_generation(slots.local_state(uid), uid)
+    facts = settings_version(states[0]), content_epoch(states[0]), forgotten_users(states[0]).last
     return 1 + int.from_bytes(blake2b(b"%d %d %d" % facts, digest_size=8).digest()) % (_STAMPS_COUNT - 1)
 
 
