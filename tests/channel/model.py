@@ -120,6 +120,8 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
         reason = self.permission(
             channel, command.from_uid, is_cmd=command.is_cmd, trusted=command.trusted, was_member=was_member
         )
+        if command.trusted and command.obeys_bans and self.settings.format >= 16:
+            reason = self.v3_permission(channel, command.from_uid, trusted=True)
         if reason != OK:
             return Reply(reason, message_id)
         if self._takes_foreign_stream(command):
@@ -647,7 +649,8 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
         recipients = frozenset(channel.members() | set(channel.implicit()))
         facts = (command.client_msg_no, command.event_key, command.event_id, command.event_type, *author)
         as_given = (command.shown_id, command.visibility, command.occurred_at, command.payload)
-        self._effects.append(("event", command.channel, recipients, *facts, lane.seq, lane.status, *as_given))
+        if not command.is_silent or self.settings.format < 16:
+            self._effects.append(("event", command.channel, recipients, *facts, lane.seq, lane.status, *as_given))
         return Reply(duplicate=is_repeated, event=PostedEvent(lane.seq, lane.status, *author))
 
     def _take_author(self, stream: MessageStream, command: commands.PostEvent) -> tuple[str, int]:

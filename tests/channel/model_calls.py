@@ -27,7 +27,7 @@ from wukong.channel.schema import replies
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import MESSAGE_LOCKED, NOT_A_MEMBER, NOT_FOUND, NOT_THE_AUTHOR, Reply
-from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.schema.row_keys import channel_part, routed_digest
 from wukong.channel.users import preferences
 from wukong.constants import LOCKED
 
@@ -39,8 +39,9 @@ class Calls(ModelState):
     """The part of the model that judges users."""
 
     def permission(self, channel: Channel, uid: str, *, is_cmd: bool, trusted: bool, was_member: bool = False) -> int:
-        _, flags = self.send_banned.get(uid, (0, b"\0"))
-        if not trusted and flags[0] and not 0 < int.from_bytes(flags[1:]) <= self.now_ms:
+        if not trusted and self.follows_v3():
+            return self.v3_permission(channel, uid, trusted=False, was_member=was_member)
+        if not trusted and self._is_muted_everywhere(uid):
             return SEND_BAN
         info = channel.info
         if channel.id.type not in (CUSTOMER_SERVICE, INFO, VISITORS, AGENT) and info is not None and not is_cmd:
@@ -50,11 +51,33 @@ class Calls(ModelState):
                 return DISBANDED
             if info.send_ban and not trusted and not self.is_system(uid):
                 return SEND_BAN
-        if uid in channel.muted and not trusted and not self.is_system(uid):
-            _, until_ms, _, _ = channel.muted[uid]
-            if not 0 < until_ms <= self.now_ms:
-                return SEND_BAN
+        if not trusted and self._is_muted_in(channel, uid):
+            return SEND_BAN
         return self.sender_permission(channel, uid, trusted=trusted, was_member=was_member)
+
+    def follows_v3(self) -> bool:
+        return self.settings.api_version == 3 and self.settings.format >= 16
+
+    def v3_permission(self, channel: Channel, uid: str, *, trusted: bool, was_member: bool = False) -> int:
+        info, kind = channel.info or commands.ChannelInfo(), channel.id.type
+        is_ordinary = not trusted and not self.is_system(uid)
+        rows = [
+            (self._is_muted_everywhere(uid), SEND_BAN),
+            (info.disband, DISBANDED),
+            (info.send_ban, SEND_BAN),
+            (info.ban and is_ordinary and kind not in (CUSTOMER_SERVICE, INFO, VISITORS, AGENT), BAN),
+            (self._is_muted_in(channel, uid), SEND_BAN),
+            (is_ordinary and kind == 2 and not was_member and channel.info is None and not channel.members(), 5),
+        ]
+        refusal = next((reason for holds, reason in rows if holds), 0)
+        return refusal or self.sender_permission(channel, uid, trusted=trusted, was_member=was_member)
+
+    def _is_muted_everywhere(self, uid: str) -> bool:
+        _, flags = self.send_banned.get(uid, (0, b"\0"))
+        return bool(flags[0]) and not 0 < int.from_bytes(flags[1:]) <= self.now_ms
+
+    def _is_muted_in(self, channel: Channel, uid: str) -> bool:
+        return uid in channel.muted and not self.is_system(uid) and not 0 < channel.muted[uid][1] <= self.now_ms
 
     def answer_reason(self, channel_id: ChannelId, uid: str) -> int:
         """Judge the next part of a bot's streamed answer."""
@@ -99,7 +122,8 @@ class Calls(ModelState):
             return OK
         if denied:
             return DENIED
-        if not self.settings.whitelist_off_of_person and not allowed:
+        allows_strangers = self.follows_v3() and self.strangers.get(routed_digest(receiver), (0, False))[1]
+        if not self.settings.whitelist_off_of_person and not allowed and not allows_strangers:
             return NOT_ALLOWED
         return OK
 

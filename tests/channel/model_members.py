@@ -12,6 +12,7 @@ from tests.channel.model_state import (
     COPY_BOT,
     COPY_PAIR,
     COPY_SETTINGS,
+    COPY_STRANGERS,
     COPY_SYSTEM_UIDS,
     COPY_USER,
     CUSTOMER_SERVICE,
@@ -37,7 +38,7 @@ from wukong.channel.members import read_positions
 from wukong.channel.messages.views import receipts
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
-from wukong.channel.schema.row_keys import channel_part, read_channel_part
+from wukong.channel.schema.row_keys import channel_part, read_channel_part, routed_digest
 from wukong.channel.schema.rows import Settings, encode
 
 
@@ -58,7 +59,7 @@ class Members(Calls):
             channel.ever_send_banned = True
         if self.settings.format < 3 and command.info and (bits := model_legacy.send_ban_copy(channel, command.info)):
             version = self._copy("", COPY_USER, [command.channel.id], bits)
-        create_conversations = command.create_conversations and (command.channel.type != LIVE or self._has_v3_lists())
+        create_conversations = command.create_conversations and (command.channel.type != LIVE or self.follows_v3())
         listed = normalize_uids(command.add)
         if not command.reset:
             self._replace_members(channel, set(), listed, create_conversations)
@@ -76,10 +77,16 @@ class Members(Calls):
                     self.terms[command.channel.id, what] = term if is_endless and term else (self.now_ms, 0, "", "")
             if channel.ever_send_banned:
                 version = self._restricted(command.channel.id)
+            if "@" not in command.channel.id:
+                version = self.copy_strangers(command.channel.id, command.info.allow_stranger, version)
         return Reply(version=version)
 
-    def _has_v3_lists(self) -> bool:
-        return self.settings.api_version == 3 and self.settings.format >= 16
+    def copy_strangers(self, uid: str, on: bool, version: int = 0) -> int:
+        if self.settings.format >= 16 and (on or uid in self.ever_allowed_strangers):
+            self.ever_allowed_strangers.add(uid)
+            version = version or self._next_version()
+            self._add_copy(version, "", commands.PutCopy(COPY_STRANGERS, version, [], bytes([on]) + routed_digest(uid)))
+        return version
 
     def _is_staged(self, command: commands.PutChannel | commands.UpdateList, number: int) -> bool:
         stages = self.staged.get(command.channel, {}).get(number, ())
@@ -235,7 +242,7 @@ class Members(Calls):
             if self.settings.format >= 3 and uid in channel.conversations:
                 conversation = channel.conversations[uid]
                 if conversation.exists:
-                    conversation.exists, conversation.reports_removal = False, self._has_v3_lists()
+                    conversation.exists, conversation.reports_removal = False, self.follows_v3()
             elif self.settings.format < 3 and command.channel.type != LIVE:
                 channel.conversations.pop(uid, None)
         if removed:
@@ -552,6 +559,8 @@ class Members(Calls):
             (uid,) = command.key
             if version > self.send_banned.get(uid, (-1, b""))[0]:
                 self.send_banned[uid] = (version, value)
+        if command.kind == COPY_STRANGERS and version > self.strangers.get(value[1:], (-1, False))[0]:
+            self.strangers[value[1:]] = (version, value[0] == 1)
         if command.kind == COPY_BOT and version > self.bots.get(command.key[0], (-1, b""))[0]:
             self.bots[command.key[0]] = (version, value)
         if command.kind == COPY_PAIR:

@@ -90,7 +90,7 @@ class Rooms(Members, Users):
         record = self.channel(ChannelId(PERSON, uid))
         if not (record.deny or record.allow or record.ever_send_banned or (record.info and record.info.disband)):
             record.info = None
-        return Reply(message_seq=len(sessions[presence.QUIT_SESSIONS :]))
+        return Reply(message_seq=len(sessions[presence.QUIT_SESSIONS :]), version=self.copy_strangers(uid, False))
 
     def _on_ForgetInChannel(self, command: commands.ForgetInChannel) -> Reply:
         if reason := self._refusal(command.channel, b"d") or self._refusal(command.channel, b"a"):

@@ -23,7 +23,7 @@ OK, AUTH_FAIL, NOT_MEMBER, DENIED, KICK, NOT_ALLOWED, REFUSED, BAN = 1, 2, 3, 4,
 DISBANDED, SEND_BAN = 24, 25
 NO_PERSIST = 1
 ERASED = 16
-COPY_USER, COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_BOT = 1, 2, 3, 4, 5
+COPY_USER, COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_BOT, COPY_STRANGERS = 1, 2, 3, 4, 5, 6
 
 NOTIFY, OFFLINE, ONLINE, CHANGE, BLOCK, REPORT, UNREAD = 1, 2, 4, 8, 64, 128, 48
 EVENTS = {"msg.notify": NOTIFY, "msg.offline": OFFLINE, "user.onlinestatus": ONLINE, "msg.change": CHANGE}
@@ -395,6 +395,8 @@ class ModelState:
         self.system_uids_version = -1
         self.added_uids: list[str] = []
         self.datasource_uids: list[str] = []
+        self.ever_allowed_strangers: set[str] = set()
+        self.strangers: dict[bytes, tuple[int, bool]] = {}
         self.send_banned: dict[str, tuple[int, bytes]] = {}
         # (since, until, by, why) of bans and mutes.
         self.terms: dict[tuple[str, int], tuple[int, int, str, str]] = {}

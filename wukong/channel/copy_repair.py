@@ -24,11 +24,12 @@ _ROWS_PER_PAGE: Final = 1_000
 _COPIES: Final = {
     row_keys.USER_FLAGS_COPY: b"\0",
     row_keys.LISTS_COPY: b"\0",
+    row_keys.STRANGERS_COPY: b"\0",
     row_keys.BOT_COPY: b"",
     row_keys.SETTINGS_COPY: b"",
     row_keys.SYSTEM_UIDS_COPY: [],
 }
-"""Key letters of copies, with the value that means the same as no row."""
+"""Prefixes of copies, with the value that means the same as no row."""
 _decode: Final = msgspec.msgpack.Decoder(tuple[int, bytes | list[str]]).decode
 
 Copies = dict[bytes, bytes | list[str]]
@@ -49,7 +50,7 @@ def repair_copies(states: list[State]) -> int:
         present = {key: _decode(row)[1] for key, row in _copies(state)}
         expected = common | {key: bytes((bits,)) for key, bits in of_slot.items()}
         for key in sorted(expected.keys() | present.keys()):
-            nothing = _COPIES[key[:1]]
+            nothing = next(value for prefix, value in _COPIES.items() if key.startswith(prefix))
             old, new = present.get(key, nothing), expected.get(key, nothing)
             if old != new:
                 state.put(key, encode((states[_home(key, count)].next_version(), new)))
@@ -80,6 +81,8 @@ def _scan(state: State, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 def _home(key: bytes, slot_count: int) -> int:
     """Number of the slot that owns the original of a copied row, from the copy's key."""
+    if key.startswith(row_keys.STRANGERS_COPY):
+        return row_keys.slot_of_digest(key.removeprefix(row_keys.STRANGERS_COPY), slot_count)
     match key[:1]:
         case row_keys.USER_FLAGS_COPY:
             return slot_of(key[1:].decode(), slot_count)
@@ -103,6 +106,8 @@ def _expected(states: list[State]) -> tuple[Copies, list[dict[bytes, int]]]:
             if (head := decode_head(row)).flags_version:
                 uid = read_channel_part(key, 1)[0].id
                 common[row_keys.USER_FLAGS_COPY + uid.encode()] = encode_flags_copy(head, restrictions_of(state, uid))
+        for key, row in _scan(state, row_keys.STRANGERS):
+            common[row_keys.STRANGERS_COPY + key.removeprefix(row_keys.STRANGERS)] = row
         for letter, bit in ((row_keys.DENYLIST, PAIR_DENIED), (row_keys.ALLOWLIST, PAIR_ALLOWED)):
             for key, _ in _scan(state, letter + bytes((PERSON,))):
                 channel, end = read_channel_part(key, 1)

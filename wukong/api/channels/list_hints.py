@@ -12,7 +12,7 @@ from wukong.api.data.slots import Slots
 from wukong.api.http.body import parse_json
 from wukong.api.http.encoding import to_utf_8
 from wukong.api.http.hints import describe_stray_blank
-from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS
+from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS, checks_senders_as_v3
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import AGENT, GROUP, PERSON, TEMP, ChannelType
 from wukong.limits import KIB
@@ -140,10 +140,13 @@ def describe_wrong_channel(slots: Slots, channel: ChannelId, *, outcome: str = "
     return f"{missing}, so {outcome}. Check the id and `channel_type`." if outcome else ""
 
 
-def describe_ignored_flags(channel: ChannelId) -> str:
-    """Write the hint for banning or disbanding a channel whose type ignores that; "" for other types."""
-    if channel.type not in WITHOUT_CHANNEL_FLAGS:
+def describe_ignored_flags(slots: Slots, channel: ChannelId, *, bans: bool = False, closes: bool) -> str:
+    """Write the hint for flags that the channel's type ignores, or "". closes: `disband` or `send_ban` is set."""
+    if channel.type not in WITHOUT_CHANNEL_FLAGS or not (bans or closes):
         return ""
+    if checks_senders_as_v3(slots.settings):
+        advice = f"Users can still send, because channels of type {channel.type} ignore `ban`. Use `send_ban` instead."
+        return "" if closes else advice
     return (
         f"Users can still send, because `ban`, `disband` and `send_ban` don't stop messages in channels of type "
         f"{channel.type}. To stop a user, use /user/mute with this channel."

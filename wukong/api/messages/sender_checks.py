@@ -18,7 +18,7 @@ def is_trusted(channel_type: int, device_id: str) -> bool:
 
 
 def refusal_before_log(state: State, channel: ChannelId, sender: str, now_ms: int) -> int:
-    """The reason code for what the log does not check in commands and in trusted messages; 0 if there is none."""
+    """The reason code for what format 15 does not check in commands and in trusted messages; 0 if there is none."""
     part = channel_part(channel)
     head = state.peek_head(part)
     if not permissions.is_system(state, sender):

@@ -1,11 +1,11 @@
-"""Finds the chat of a streamed message for a request that names its recipient, but not its sender."""
+"""Finds the streamed message of an event, and its chat if the request names the recipient but not the sender."""
 
 from enum import IntEnum
 from typing import Final, NamedTuple
 
 from wukong.api.data.slots import Slots
 from wukong.api.http.request import refuse_if
-from wukong.channel.messages.idempotency import message_of_events, sender_by_client_number
+from wukong.channel.messages.idempotency import message_of_events, sender_by_client_number, streamed_by_client_number
 from wukong.channel.messages.streams import read_event_meta
 from wukong.channel.queries import channels_of
 from wukong.channel.schema.ids import ChannelId, shown_id
@@ -32,6 +32,24 @@ class _Candidate(NamedTuple):
     message_id: int
     channel: ChannelId
     is_being_written: bool
+
+
+def describe_missing_message(state: State, channel: ChannelId, client_msg_no: str, sender: str, message_id: int) -> str:
+    """Write the hint for an event that fits no stored streamed message, or return "".
+
+    sender and message_id: blank and 0 if the event doesn't name them."""
+    messages = streamed_by_client_number(state, channel_part(channel), client_msg_no)
+    if not messages:
+        return (
+            "This channel has no stored, streamed message with this `client_msg_no`. First send it with "
+            '/message/send and `"setting": 2`, without `no_persist` or `sync_once`.'
+        )
+    ids = [message.message_id for message in messages if not sender.strip() or message.from_uid == sender]
+    if not ids:
+        return "`from_uid` must be the sender of the streamed message."
+    if message_id > 0 and message_id not in ids:
+        return "`message_id` is not the id of the streamed message. JavaScript rounds this number, so omit it there."
+    return ""
 
 
 async def find_streamed_chat(
