@@ -247,6 +247,7 @@ class LocalConnections:
         if found is None or found.uid != uid or not found.is_online:
             return
         if kick:
+            found.end_text = KICK_TEXT
             self._gateway.end_session(session, reason=KICK_REASON, text=KICK_TEXT, close_after_ms=KICK_CLOSE_DELAY_MS)
         else:
             self._gateway.disconnect(session)

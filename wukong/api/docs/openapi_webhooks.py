@@ -11,7 +11,7 @@ from wukong.api.http.body import RawJson
 from wukong.bots.question import BotQuestion
 from wukong.channel.shapes import MessageShape
 from wukong.pre_send_hooks.messages import QuestionBody
-from wukong.webhook.payloads import BlockShape, ChangeShape, OfflineShape, ReportEventShape
+from wukong.webhook.payloads import BlockShape, ChangeShape, OfflineShape, ReportEventShape, SessionShape
 from wukong.webhook.unread_events import UnreadShape
 
 _HELLO: Final = "eyJ0eXBlIjoxLCJjb250ZW50IjoiaGVsbG8ifQ=="
@@ -96,6 +96,17 @@ WEBHOOK_OPERATIONS: Final = (
         "Sent to `webhook.httpAddr`. Each entry has the form `uid-flag-online-connId-countOfFlag-countTotal`.",
         list[str],
         ["alice-1-1-17-1-2"],
+    ),
+    WebhookOperation(
+        "user.session.status",
+        "Sessions started or ended, with their devices and reasons",
+        "Sent to `webhook.httpAddr` if the event is listed in `webhook.focusEvents`.",
+        list[SessionShape],
+        [
+            {"uid": "alice", "device_flag": 0, "device_id": "phone", "session_id": 8796093022209, "node_id": 1}
+            | {"online": False, "device_online_count": 0, "total_online_count": 1, "timestamp_ms": _TIME_S * 1000}
+            | {"close_reason": "kicked", "reason_code": 12, "reason": "lost"}
+        ],
     ),
     WebhookOperation(
         "msg.change",

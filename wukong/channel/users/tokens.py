@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from wukong.channel.commands import OpenSession
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.formats import TOKEN_DELETION_FORMAT
 from wukong.channel.schema.row_keys import prefix_end, text_part
@@ -82,6 +83,18 @@ def rows_of(state: State, uid: str) -> dict[int, FlagRow]:
     """A user's token rows by device flag."""
     prefix = row_keys.TOKEN + text_part(uid)
     return {key[-1]: decode_row(value) for key, value in state.scan(prefix, prefix_end(prefix))}
+
+
+def explain_device_refusal(state: State, login: OpenSession) -> str:
+    """Say why a stored token is refused, for the log, if the reason concerns single devices. Otherwise empty."""
+    row = read_row(state, token_key(login.uid, login.device_flag))
+    if (own := row.devices.get(login.device_id.strip())) is not None:
+        if own.token_hash:
+            return "not the token that was set last for this device id"
+        return "this device id was logged out, and needs a new token from /user/token with its `device_id`"
+    if login.token_hash and any(each.token_hash == login.token_hash for each in row.devices.values()):
+        return "the token was set for another device id"
+    return ""
 
 
 def put_row(state: State, key: bytes, row: FlagRow) -> None:
