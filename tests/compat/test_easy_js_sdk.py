@@ -46,9 +46,15 @@ def node() -> Iterator[Node]:
         yield process
 
 
+@pytest.fixture(scope="module", params=[2, 3], ids=["api-2", "api-3"])
+def api_version(request: pytest.FixtureRequest) -> int:
+    version: int = request.param
+    return version
+
+
 @pytest.fixture(scope="module")
-def server(starts_server: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerProcess]:
-    process = ServerProcess(tmp_path_factory.mktemp("easy-js"), SETTINGS)
+def server(starts_server: None, tmp_path_factory: pytest.TempPathFactory, api_version: int) -> Iterator[ServerProcess]:
+    process = ServerProcess(tmp_path_factory.mktemp("easy-js"), SETTINGS | {"wukong": {"apiVersion": api_version}})
     process.start()
     yield process
     process.stop()
@@ -77,9 +83,13 @@ def join(node: Node, server: ServerProcess, backend: BackEnd) -> Iterator[Join]:
         yield join
 
 
-def test_a_login_needs_the_right_token(join: Join) -> None:
+def test_a_login_needs_the_right_token(join: Join, api_version: int) -> None:
     (result,) = join("a").seen
-    assert (result["reasonCode"], result["serverVersion"], result["nodeId"]) == (SUCCESS, 5, 1001)
+    assert (result["reasonCode"], result["serverVersion"], result["nodeId"]) == (
+        SUCCESS,
+        {2: 5, 3: 6}[api_version],
+        1001,
+    )
     rejected = join("b", token="wrong", outcome="failed")
     assert rejected.seen[-1]["code"] == AUTH_FAIL
     assert "connect" not in rejected.kinds()
@@ -101,12 +111,17 @@ def test_person_messages_arrive_in_both_directions_with_exact_ids(join: Join, ba
     assert all(int(each) > 2**53 for each in ids)
 
 
-def test_a_user_can_chat_in_a_group_as_soon_as_they_are_added(join: Join, backend: BackEnd) -> None:
+def test_a_user_can_chat_in_a_group_as_soon_as_they_are_added(join: Join, backend: BackEnd, api_version: int) -> None:
     a, b = join("a"), join("b")
     group = backend.create_group(a.uid)
-    # This SDK doesn't throw for a rejected message.
-    rejected = b.send(group, GROUP, TEXT)
-    assert (rejected["reasonCode"], rejected["messageSeq"]) == (SUBSCRIBER_NOT_EXIST, 0)
+    if api_version == 3:
+        b.do("send", channel=group, type=GROUP, payload=TEXT)
+        rejected = b.expect(event="failed")
+        assert (rejected["code"], rejected["text"]) == (SUBSCRIBER_NOT_EXIST, "ReasonSubscriberNotExist")
+    else:
+        # This SDK takes every result for success.
+        rejected = b.send(group, GROUP, TEXT)
+        assert (rejected["reasonCode"], rejected["messageSeq"]) == (SUBSCRIBER_NOT_EXIST, 0)
     backend.call("", "/channel/subscriber_add", {"channel_id": group, "channel_type": GROUP, "subscribers": [b.uid]})
     for seq, (sender, recipient) in enumerate([(a, b), (b, a)], 1):
         sender.send(group, GROUP, TEXT)

@@ -2,7 +2,6 @@ import json
 from typing import Any
 
 import msgspec
-import msgspec
 import pytest
 
 from tests.protocol.cases import vectors
