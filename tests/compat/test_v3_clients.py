@@ -174,7 +174,7 @@ async def test_a_disconnect_request_closes_the_connection(server: ServerProcess)
 @pytest.mark.cluster
 async def test_a_front_follows_the_cluster_and_not_its_own_configuration(tmp_path: Path) -> None:
     own = {1: {"wukong": {"apiVersion": 3, "workers": 1}}}
-    cluster = ClusterProcesses(tmp_path, 1, own_settings=own, fronts=1, proxied=False)
+    cluster = ClusterProcesses(tmp_path, 1, own_settings=own, secret=uuid4().hex, fronts=1, proxied=False)
     try:
         await asyncio.to_thread(cluster.start)
         for gateway in (cluster[1], *cluster.fronts):
