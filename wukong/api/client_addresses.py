@@ -1,5 +1,6 @@
 """The routes that return the addresses to which clients connect."""
 
+import re
 from typing import Annotated, Any, Final
 
 import msgspec
@@ -18,6 +19,7 @@ from wukong.errors import RequestRefused
 
 _RPC_NAME: Final = "route"
 _NODE_ID_NAMES: Final = ("node_id", "nodeId", "nodeID")
+_HOST: Final = re.compile(r"[\w.-]{1,253}|[0-9a-fA-F:.]{2,45}", re.ASCII)
 _BAD_NODE: Final = "节点参数有误！"
 
 
@@ -109,7 +111,7 @@ def _with_host(address: str, host: str) -> str:
     """Replace the host in `HOST:PORT` or `SCHEME://HOST:PORT`, unless clients cannot connect to the new one."""
     scheme, separator, rest = address.rpartition("://")
     new = Address(host, int(rest.rpartition(":")[2]))
-    return address if new.is_wildcard else f"{scheme}{separator}{new}"
+    return f"{scheme}{separator}{new}" if _HOST.fullmatch(host) and not new.is_wildcard else address
 
 
 def _uncached(shape: object, dialect: Dialect) -> web.Response:

@@ -7,12 +7,11 @@ from typing import Annotated, Final, cast
 
 import msgspec
 
-from wukong.api.channels.channels import ChannelBody
 from wukong.api.chats.command_pages import CommandPages
 from wukong.api.data.slots import Slots, check_id
 from wukong.api.http import responses
-from wukong.api.http.body import Int, Uint64
-from wukong.api.http.fields import Required
+from wukong.api.http.body import Int, Uint8, Uint64
+from wukong.api.http.fields import CHANNEL_ID, CHANNEL_TYPE, Required
 from wukong.api.http.request import refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, OK, Ok, post
 from wukong.channel.messages.views.dialects import V3, Dialect
@@ -43,8 +42,12 @@ class SyncAckBody(msgspec.Struct):
     ] = 0
 
 
-class CommandBindingBody(ChannelBody):
-    uid: Annotated[str, Required("The user who receives the command messages")] = ""
+class CommandBindingBody(msgspec.Struct):
+    uid: Annotated[str, "The user who receives the command messages"] = ""
+    uids: Annotated[list[str], "Several such users, instead of `uid`"] = []
+    channel_id: Annotated[str, CHANNEL_ID] = ""
+    channel_type: Annotated[Uint8, CHANNEL_TYPE] = 0
+    subscribers: Annotated[list[str], "The recipients of command messages that are sent without a channel"] = []
 
 
 class CommandSync:
