@@ -3,12 +3,15 @@
 from pathlib import Path
 
 import pytest
+from typer.testing import CliRunner
 
 from tests.config.loading import BARE, errors_of, load
+from wukong.cli.main import app
 from wukong.config import Config
-from wukong.config.keys import environment_name
+from wukong.config.keys import environment_name, masked_settings
 from wukong.config.pre_send_hooks import PreSendHookConfig
 from wukong.config.wukongim_v3 import unread_v3_files
+from wukong.limits import DAY_MS
 
 V3_FILE = """
 [node]
@@ -57,16 +60,8 @@ def test_the_file_is_refused_with_a_wk_yaml_that_loads_and_shows_no_secret() -> 
     assert (config.wukong.api_version, config.whitelist_off_of_person) == (3, False)
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        "[cluster]\nnodes = 5\nseeds = 1979-05-27\n[gateway]\nlisteners = [[1], {}]",
-        "[webhook]\nhttp_addr = 'http://user:secret-of-hook@host'",
-        "[node]\nid = 1\n[wukong]\napiVersion = 3",
-    ],
-)
-def test_parts_of_a_file_and_invalid_values_are_recognized_too(text: str) -> None:
-    advice, *lines = errors_of(text, name="v3.toml")
+def test_a_part_of_a_file_is_recognized_too() -> None:
+    advice, *lines = errors_of("[webhook]\nhttp_addr = 'http://user:secret-of-hook@host'", name="v3.toml")
     assert "WuKongIM v3" in advice and "secret-of" not in "".join(lines)
     assert load("\n".join(lines), BARE)[0].http_addr.is_loopback
 
@@ -102,7 +97,7 @@ LOOPBACK_CLIENTS = PUBLIC_CLIENTS.replace(":5100", "127.0.0.1:5100")
         ("WK_GATEWAY_TOKEN_AUTH_ON", "false", "", "set WK_TOKENAUTHON instead"),
         ("WK_GATEWAY_TOKEN_AUTH_ON", "true", "tokenAuthOn: true", "set WK_TOKENAUTHON instead"),
         ("WK_MESSAGE_PERSON_WHITELIST_ENABLED", "0", "", "to the opposite value instead"),
-        ("WK_MESSAGE_SYSTEM_UID", "notices", "", "/user/systemuids_add"),
+        ("WK_MESSAGE_SYSTEM_UID", "____system", "", "remove it"),
     ],
 )
 def test_a_variable_that_opens_nothing_gets_one_warning(name: str, value: str, text: str, advice: str) -> None:
@@ -183,16 +178,100 @@ def test_no_account_gains_rights() -> None:
 
 
 def test_everything_that_is_left_out_is_named_without_its_value() -> None:
-    keys = ["message.system_uid", "message.cmd_channel_suffix", "bench.api_token", "of.a_later_version"]
     listeners = """[
-        {network = "tcp", address = ":1", proxy_protocol_trusted_cidrs = ["10.0.0.0/8"]},
-        {network = "tcp", address = ":2"}, {network = "websocket", address = ":3", path = "/ws"}]"""
-    text = "".join(f"{key} = 'secret-of-it'\n" for key in keys) + f"gateway.listeners = {listeners}\n"
+        {Network = "tcp", Address = ":1", proxy_protocol_trusted_cidrs = ["10.0.0.0/8"]},
+        {network = "websocket", address = ":3", path = "/ws"}]"""
+    text = f"bench.api_token = 'secret-of-it'\nprometheus.enable = true\ngateway.listeners = {listeners}\n"
     text += HOOK.replace("true", "false")
     proposal, config = propose(text), convert(text)
-    names = (*keys, "webhook.before_send", "listener :2", "path of the listener :3")
+    names = ("bench.api_token", "prometheus.enable", "webhook.before_send", "listener :3 accepts every path")
     assert [name for name in names if name not in proposal] == [] and "secret-of" not in proposal
     assert (config.tcp_addr.port, list(map(str, config.wukong.trusted_proxies))) == (1, ["10.0.0.0/8"])
+
+
+OBSTACLES = [
+    ("mqtt.enable", "true"),
+    ("delivery.enable", "false"),
+    ("message.system_uid", "notices"),
+    ("message.cmd_channel_suffix", "_cmd"),
+    ("message.system_device_id", "server"),
+    ("webhook.request_timeout", "30s"),
+    ("webhook.focus_events", '["agent.loop_limit"]'),
+    ("gateway.listeners", '[{"network": "tcp", "address": ":1883", "protocol": "mqtt"}]'),
+    ("gateway.listeners", f"[{PUBLIC_TCP}, {PUBLIC_TCP}]"),
+]
+INVALID = [
+    ("gateway.listeners", "[{}]"),
+    ("cluster.nodes", "5"),
+    ("cluster.listen_addr", "host:99999"),
+    ("channel.message_retention_max_age", "a month"),
+    ("plugin.timeout", "soon"),
+    ("gateway.of_a_later_version", "1"),
+]
+
+
+@pytest.mark.parametrize("is_variable", [True, False])
+@pytest.mark.parametrize(("key", "value"), OBSTACLES + INVALID)
+def test_a_setting_that_cannot_be_honored_stops_the_conversion(key: str, value: str, is_variable: bool) -> None:
+    name = environment_name(key) if is_variable else key
+    variables, line = ({name: value}, "") if is_variable else ({}, f"{key} = '{value}'")
+    text = f"node.id = 1\nwebhook.http_addr = 'http://host'\n{line}"
+    problem, verdict = errors_of(text, name="wukongim.toml", **variables)
+    assert problem.startswith(f"{name}: ") and "was not converted" in verdict
+
+
+def test_the_command_prints_the_converted_file_or_else_names_the_line() -> None:
+    Path("wukongim.toml").write_text(V3_FILE + "[mqtt]\nenable = false")
+    done = CliRunner().invoke(app, ["config", "check", "wukongim.toml"])
+    assert (done.exit_code, load(done.stdout, BARE)[0].wukong.api_version) == (0, 3)
+    Path("wukongim.toml").write_text("node.id = 1\n[mqtt]\nenable = true")
+    done = CliRunner().invoke(app, ["config", "check", "wukongim.toml"])
+    assert (done.exit_code, done.stdout) == (2, "") and "wukongim.toml:3: mqtt.enable" in done.stderr
+
+
+def test_variables_override_the_file_that_is_converted() -> None:
+    variables = {"WK_MQTT_ENABLE": "false", "WK_WEBHOOK_HTTP_ADDR": "", "WK_EXTERNAL_TCPADDR": "im.example:1"}
+    lines = errors_of(V3_FILE + "[mqtt]\nenable = true", name="wukongim.toml", **variables)[1:]
+    config = load("\n".join(lines), BARE)[0]
+    assert (config.webhook.on, config.external.tcp_addr) == (False, "im.example:1")
+
+
+@pytest.mark.parametrize(("age", "age_ms"), [("720h", 30 * DAY_MS), ("1h30m", 5_400_000), ("0s", 0), ("0", 0)])
+def test_the_retention_is_carried_over(age: str, age_ms: int) -> None:
+    assert convert(f"channel.message_retention_max_age = '{age}'").wukong.retention_max_age_ms == age_ms
+
+
+def test_a_timeout_gets_the_nearest_possible_value_and_zero_means_the_default_of_v3() -> None:
+    config = convert(f"plugin.timeout = '0s'\nwebhook.msg_notify_batch_max_wait = '1ms'\n{HOOK}timeout = '0s'")
+    [hook] = config.wukong.pre_send_hooks
+    assert (config.plugin.timeout_ms, config.webhook.push_interval_ms, hook.timeout_ms) == (5_000, 10, 500)
+
+
+def test_the_secrets_of_signatures_must_be_filled_in_and_may_be_short() -> None:
+    proposal = propose(f"webhook.secret = 'secret-of-events'\n{HOOK}secret = 'secret-of-hook'")
+    assert "secret-of" not in proposal
+    [error] = errors_of(proposal, BARE)
+    [slip] = load(proposal.replace('secret: ""', "secret: abc", 1), BARE)[0].slips
+    assert "[1].secret: is empty" in error and slip.text.startswith("webhook.secret: is empty")
+    config = load(proposal.replace('secret: ""', "secret: abc"), BARE)[0]
+    assert (config.webhook.v3_secret, config.wukong.pre_send_hooks[0].v3_secret) == ("abc", "abc")
+    assert "abc" not in str(masked_settings(config))
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "equal"),
+    [
+        ("WK_MQTT_ENABLE", "true", None),
+        ("WK_MESSAGE_SYSTEM_UID", "notices", None),
+        ("WK_CHANNEL_MESSAGE_RETENTION_MAX_AGE", "720h", "wukong.retentionMaxAge: 30d"),
+        ("WK_WEBHOOK_BEFORE_SEND_SECRET", "secret-of-hook", "webhook.secret: secret-of-hook"),
+    ],
+)
+def test_a_variable_whose_loss_would_do_harm_is_a_slip(name: str, value: str, equal: str | None) -> None:
+    text = "wukong.beforeSend: http://host\n"
+    [slip] = load(text, BARE, **{name: value})[0].slips
+    assert slip.text.startswith(name) and "secret-of" not in slip.text
+    assert equal is None or not load(text + equal, BARE, **{name: value})[0].slips
 
 
 @pytest.mark.parametrize("is_variable", [True, False])

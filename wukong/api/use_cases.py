@@ -59,6 +59,7 @@ class UseCases:
         timeout_ms: int = DEFAULT_TIMEOUT_MS,
         conversation_max_count: int = 1_000,
         payload_limit_bytes: int = MAX_PAYLOAD_BYTES,
+        retention_max_age_ms: int = 0,
         sends_app_commands: bool = False,
         is_command_sync_on: bool = True,
         requires_tokens: bool = False,
@@ -91,10 +92,10 @@ class UseCases:
         self.moderation = Moderation(self.slots, app_commands, self.reports)
         self.bots = Bots(self.slots)
         self.webhooks = Webhooks(self.slots)
-        self.restoring = Restoring(self.slots, app_commands)
-        self.retention_policies = RetentionPolicies(self.slots)
+        self.restoring = Restoring(self.slots, app_commands, retention_max_age_ms)
+        self.retention_policies = RetentionPolicies(self.slots, retention_max_age_ms)
         self.log_sizes = LogSizes(self.slots)
-        self.retention = RetentionRuns(self.slots, app_commands, self.log_sizes)
+        self.retention = RetentionRuns(self.slots, app_commands, self.log_sizes, retention_max_age_ms)
         self.erasing = Erasing(self.slots, app_commands, self.webhooks, self.bots)
         self.full_scan = FullScan(self.slots)
         self.text_search = TextSearch(self.slots, indexer)

@@ -203,6 +203,9 @@ class WukongConfig:
     to disable the check."""
     datasource_refresh_ms: int = declare_key("datasourceRefresh", values.duration(SECOND_MS, DAY_MS), 10 * MINUTE_MS)
     """How often the server fetches the system accounts from `datasource.addr`."""
+    retention_max_age_ms: int = declare_key("retentionMaxAge", values.duration(SECOND_MS), 0)
+    """[Delete messages of this age](retention.md#limit-the-age-of-all-messages) in all channels that have no retention
+    policy. Use the same value on all nodes. With 0, these channels keep their messages."""
     retention_interval_ms: int = declare_key("retentionInterval", values.duration(SECOND_MS, DAY_MS), 10 * MINUTE_MS)
     """Minimum interval between two background passes that apply [retention
     policies](retention.md#when-policies-are-applied). The interval is longer on large sites."""

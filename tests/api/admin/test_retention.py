@@ -10,17 +10,19 @@ import pytest
 from tests.api.calls import GROUP, OK, Api
 from tests.api.retention_calls import OTHER, G, keep, keep_type, run, write
 from tests.support.clock import START_MS
+from tests.support.stack import Stack
 from tests.support.waiting import until
 from wukong.api.admin import erasing, retention, retention_runs
 from wukong.api.data.channel_runs import ChannelRun
 from wukong.api.data.full_scan import MessageQuery
 from wukong.api.data.resumable_work import RunPosition, parse_cursor
+from wukong.api.use_cases import UseCases
 from wukong.channel.commands import EraseMessages, ImportMessages, PutRetention, RetentionPolicy, TrimMessages
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND, message_size_bytes
 from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, person_id
-from wukong.limits import DAY_MS
+from wukong.limits import DAY_MS, HOUR_MS
 
 ERASED = b'{"type":0}'
 
@@ -55,6 +57,39 @@ async def test_the_newest_messages_are_kept_up_to_a_size(api: Api, spare: int, k
     assert await run(api, G) == (1, 1)
     await keep(api, bytes=message_size_bytes(api.stack.messages(G)[0]))
     assert seqs(api)[:-1] == kept[1:] and await run(api, G) == (len(kept) - 1, 1)
+
+
+async def test_the_maximum_age_applies_to_all_channels_without_a_policy(stack: Stack) -> None:
+    stack.use_cases = UseCases(stack.node, stack.use_cases.local_connections, retention_max_age_ms=HOUR_MS)
+    channels = [G, ChannelId(6, "news"), OTHER, ChannelId(4, "of-a-type-with-a-policy")]
+    async with Api(stack) as api:
+        await keep(api, OTHER)
+        await keep_type(api, 4, days=1)
+        for later_ms in (HOUR_MS, 1_000):
+            for channel in channels:
+                await write(api, 1, channel=channel)
+            stack.clock.ms += later_ms
+        await stack.use_cases.retention._run_pass()
+        assert [seqs(api, channel) for channel in channels] == [[2], [2], [1, 2], [1, 2]]
+        assert (await api.get("/retention"))["max_age_s"] == 3_600
+
+
+async def test_the_maximum_age_deletes_nothing_during_an_import(stack: Stack) -> None:
+    stack.use_cases = UseCases(stack.node, stack.use_cases.local_connections, retention_max_age_ms=HOUR_MS)
+    async with Api(stack) as api:
+        old = {
+            "message_seq": 1,
+            "message_id": 7,
+            "timestamp": START_MS // 1_000 - 7_200,
+            "from_uid": "ann",
+            "payload": "aGk=",
+        }
+        await api.post("/import/messages", {**GROUP, "messages": [old]})
+        await stack.use_cases.retention._run_pass()
+        assert seqs(api) == [1]
+        await write(api, 1, channel=OTHER)
+        await stack.use_cases.retention._run_pass()
+        assert (seqs(api), seqs(api, OTHER)) == ([], [1])
 
 
 async def test_old_messages_are_deleted_even_in_an_idle_slot(api: Api) -> None:

@@ -78,7 +78,7 @@ async def visit_every_channel(stack: Stack) -> int:
     """Apply the policies without the search, and without remembered sizes. Returns the number of deleted messages."""
     slots = stack.use_cases.slots
     runs = retention_runs.RetentionRuns(slots, AppCommands(slots, is_enabled=False), LogSizes(slots))
-    unlimited = runs._new_run(TimeBudget(3_600))
+    unlimited = runs._new_run(TimeBudget(3_600), 0)
     return sum([(await runs._retire_channel(unlimited, each, RunPosition()))[0] for each in CHANNELS])
 
 
@@ -162,7 +162,7 @@ async def test_the_job_pauses_in_proportion_to_its_search_until_a_default_change
         clock.ms += int(duration_s * 1_000)
         await asyncio.sleep(0)
 
-    async def find(*_: object) -> AsyncIterator[tuple[list[ChannelId], bytes]]:
+    async def find(*_: object, **__: object) -> AsyncIterator[tuple[list[ChannelId], bytes]]:
         began_s.append(clock.ms // 1_000)
         yield CHANNELS[:2], b""
         ended_s.append(clock.ms // 1_000)
@@ -194,7 +194,7 @@ async def test_the_only_leader_of_three_nodes_deletes_in_three_channels_at_a_tim
 ) -> None:
     runs, begun, go_on = api.stack.use_cases.retention, [], asyncio.Event()
 
-    async def find(*_: object) -> AsyncIterator[tuple[list[ChannelId], bytes]]:
+    async def find(*_: object, **__: object) -> AsyncIterator[tuple[list[ChannelId], bytes]]:
         yield [ChannelId(2, f"g{number}") for number in range(5)], b""
 
     async def retire(_: object, channel: ChannelId, __: object) -> tuple[int, None]:

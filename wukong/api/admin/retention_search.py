@@ -1,6 +1,6 @@
 """Finds the channels that may exceed their retention policy, with batched reads instead of a visit to each."""
 
-from typing import Final
+from typing import Final, NamedTuple
 
 from wukong.api.admin.log_sizes import LogSizes
 from wukong.api.admin.retention import default_policies
@@ -23,51 +23,69 @@ PAGE_CHANNELS: Final = 128
 _BATCH_MESSAGES: Final = 32
 
 
-async def find_due_channels(slots: Slots, sizes: LogSizes, run: ChannelRun, slot: int, start: bytes) -> ChannelPages:
+class Limits(NamedTuple):
+    """What a channel keeps. 0: no limit."""
+
+    age_ms: int = 0
+    messages_count: int = 0
+    size_bytes: int = 0
+
+    @classmethod
+    def of(cls, policy: RetentionPolicy | None, max_age_ms: int) -> Limits:
+        """The limits of the policy in force, or else that of `wukong.retentionMaxAge`."""
+        return cls(max_age_ms) if policy is None else cls(policy.days * DAY_MS, policy.count, policy.bytes)
+
+
+async def find_due_channels(
+    slots: Slots, sizes: LogSizes, run: ChannelRun, slot: int, start: bytes, *, max_age_ms: int = 0
+) -> ChannelPages:
     """Find the channels of a slot in which retention may have work. It never omits one, but may return others."""
     defaults = default_policies(slots)
     while True:
-        page, start = _channels_with_policy(slots.local_slot_state(slot), defaults, start)
+        page, start = _channels_with_limits(slots.local_slot_state(slot), defaults, max_age_ms, start)
         due: set[ChannelId] = set()
         aging: list[tuple[ChannelId, int]] = []
         keys = []
-        for channel, head, policy in page:
+        for channel, head, limits in page:
             for is_cmd in (False, True):
                 first, last = head.ends(is_cmd=is_cmd)
                 if last < first:
                     continue
-                if 0 < policy.count <= last - first or (
-                    policy.bytes and not sizes.is_known_to_fit(ChannelLog(channel, is_cmd), head, policy.bytes)
+                if 0 < limits.messages_count <= last - first or (
+                    limits.size_bytes
+                    and not sizes.is_known_to_fit(ChannelLog(channel, is_cmd), head, limits.size_bytes)
                 ):
                     due.add(channel)
-                elif policy.days:
-                    aging.append((channel, policy.days))
+                elif limits.age_ms:
+                    aging.append((channel, limits.age_ms))
                     keys.append(log_key(channel, first, is_cmd=is_cmd))
         times_s, now_ms = await read_timestamps(slots, slot, keys, run.pace), slots.now_ms
-        for (channel, days), time_s in zip(aging, times_s, strict=True):
+        for (channel, age_ms), time_s in zip(aging, times_s, strict=True):
             # Without a message at its first seq, a log begins within a gap of an import.
-            if time_s is None or time_s < oldest_kept_s(now_ms, days):
+            if time_s is None or time_s < oldest_kept_s(now_ms, age_ms):
                 due.add(channel)
         yield sorted(due, key=channel_part), start
         if not start:
             return
 
 
-def _channels_with_policy(
-    state: State, defaults: dict[int, RetentionPolicy], start: bytes
-) -> tuple[list[tuple[ChannelId, Head, RetentionPolicy]], bytes]:
-    """Page of a slot's channels that have a policy in force, and the start of the next page."""
-    if not defaults:
+def _channels_with_limits(
+    state: State, defaults: dict[int, RetentionPolicy], max_age_ms: int, start: bytes
+) -> tuple[list[tuple[ChannelId, Head, Limits]], bytes]:
+    """Page of a slot's channels that have limits, and the start of the next page."""
+    if not defaults and not max_age_ms:
         listed, next_start = policies(state, start=start, limit=PAGE_CHANNELS)
         heads = state.peek_heads([channel_part(channel) for channel, _ in listed])
         pairs = zip(listed, heads, strict=True)
-        return [(channel, head, policy) for (channel, policy), head in pairs if head is not None], next_start
+        return [
+            (channel, head, Limits.of(policy, 0)) for (channel, policy), head in pairs if head is not None
+        ], next_start
     page, next_start = channel_heads(state, start=start, limit=PAGE_CHANNELS)
     own = own_policies(state, [channel for channel, _ in page])
     return [
-        (channel, head, policy)
+        (channel, head, limits)
         for (channel, head), own_policy in zip(page, own, strict=True)
-        if (policy := own_policy or defaults.get(channel.type))
+        if any(limits := Limits.of(own_policy or defaults.get(channel.type), max_age_ms))
     ], next_start
 
 
@@ -83,8 +101,8 @@ async def read_timestamps(slots: Slots, slot: int, keys: list[bytes], pace: Time
     return times_s
 
 
-def oldest_kept_s(now_ms: int, days: int) -> int:
-    """The time of the oldest message that a limit of `days` keeps.
+def oldest_kept_s(now_ms: int, age_ms: int) -> int:
+    """The time of the oldest message that a limit on the age keeps.
 
     now_ms: of the clock. The log's time stands still in idle slots, and may come from a wrong clock."""
-    return (now_ms - days * DAY_MS) // SECOND_MS
+    return (now_ms - age_ms) // SECOND_MS

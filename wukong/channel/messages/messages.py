@@ -212,3 +212,9 @@ def last_seq(state: State, channel: ChannelId, *, is_cmd: bool = False) -> int:
     """Seq of the channel's newest message, or 0."""
     head = state.head(channel_part(channel))
     return 0 if head is None else head.ends(is_cmd=is_cmd)[1]
+
+
+def has_own_messages(state: State, channel: ChannelId) -> bool:
+    """Whether a channel has had a message or a command message that was not imported."""
+    part = channel_part(channel)
+    return any(last_seq(state, channel, is_cmd=each) > imported_seq(state, part, is_cmd=each) for each in (False, True))

@@ -9,8 +9,8 @@ import { openDialog, Card, Empty, Facts, Field, Loaded, Notice, Search, Table, u
 const MIB = 1024 * 1024;
 const [PERSON, GROUP] = [1, 2];
 
-function describeLimits({ days, count, bytes: size }) {
-  const parts = [days && t("{n} days", { n: number(days) }), count && t("the newest {n}", { n: number(count) }), size && t("the newest {size}", { size: bytes(size) })];
+function describeLimits({ days, count, bytes: size, max_age_s }) {
+  const parts = [max_age_s && age(max_age_s), days && t("{n} days", { n: number(days) }), count && t("the newest {n}", { n: number(count) }), size && t("the newest {size}", { size: bytes(size) })];
   return parts.filter(Boolean).join(t(", ")) || t("forever");
 }
 
@@ -63,25 +63,25 @@ function askLimits(place, policy, changed) {
   });
 }
 
-function askClear(place, changed) {
+function askClear(place, changed, hasMaxAge) {
   openDialog({
     title: t("Remove the limits?"),
-    text: place.channel_id ? t("The default limits for the channel's type will apply, which may delete messages.") : t("All messages will be kept from now on. Messages that were already deleted are not restored."),
+    text: place.channel_id || hasMaxAge ? t("The default limits for the channel's type will apply, which may delete messages.") : t("All messages will be kept from now on. Messages that were already deleted are not restored."),
     confirm: t("Remove limits"),
     action: () => post(place.channel_id ? "/retention/clear" : "/retention/default/clear", place),
     changed,
   });
 }
 
-const Buttons = ({ place, policy, changed }) => html`<div class="buttons">
+const Buttons = ({ place, policy, changed, hasMaxAge }) => html`<div class="buttons">
   <button class="small" onClick=${() => askLimits(place, policy, changed)}>${t("Change")}</button>
-  ${policy && html`<button class="small danger" onClick=${() => askClear(place, changed)}>${t("Remove limits")}</button>`}
+  ${policy && html`<button class="small danger" onClick=${() => askClear(place, changed, hasMaxAge)}>${t("Remove limits")}</button>`}
 </div>`;
 
 export function Retention({ query, isAdmin }) {
   const data = useData(async () => {
-    const [{ policies, more }, { kept, complete }] = await Promise.all([get("/retention"), get("/retention/kept")]);
-    return { policies, more, kept, complete };
+    const [{ policies, more, max_age_s }, { kept, complete }] = await Promise.all([get("/retention"), get("/retention/kept")]);
+    return { policies, more, max_age_s, kept, complete };
   });
   return html`
     <${Card} title=${t("Look up")}>
@@ -96,7 +96,7 @@ export function Retention({ query, isAdmin }) {
     <//>`;
 }
 
-function Kept({ policies, more, kept, complete, isAdmin, changed }) {
+function Kept({ policies, more, max_age_s, kept, complete, isAdmin, changed }) {
   // An incomplete count may not have reached the groups.
   const types = [...new Set([...kept, ...policies].map((each) => each.channel_type).concat(complete ? [] : [PERSON, GROUP]))].sort((a, b) => a - b);
   const ofType = (all, type) => all.find((each) => !each.channel_id && each.channel_type === type);
@@ -112,8 +112,8 @@ function Kept({ policies, more, kept, complete, isAdmin, changed }) {
           { label: t("Channels"), kind: "num", cell: (row) => number(row.channels) },
           { label: t("Messages"), kind: "num", cell: (row) => number(row.messages) },
           { label: t("Oldest message"), kind: "time", cell: (row) => clock((row.oldest ?? 0) * 1000) },
-          { label: t("Kept"), cell: (row) => describeLimits(row.policy ?? {}) },
-          isAdmin && actions((row) => html`<${Buttons} place=${{ channel_type: row.channel_type }} policy=${row.policy} changed=${changed} />`),
+          { label: t("Kept"), cell: (row) => describeLimits(row.policy ?? { max_age_s }) },
+          isAdmin && actions((row) => html`<${Buttons} place=${{ channel_type: row.channel_type }} policy=${row.policy} hasMaxAge=${Boolean(max_age_s)} changed=${changed} />`),
         ]}
       />
     <//>
@@ -154,8 +154,8 @@ function Channel({ place, isAdmin, changed }) {
   return html`<${Loaded} data=${data}>
     ${(found) => html`<${Card} title=${place.channel_id} extra=${isAdmin && html`<${Buttons} place=${place} policy=${found.own && found.policy} changed=${reloadAll} />`}>
       <${Facts} pairs=${[
-        [t("Kept"), describeLimits(found.policy ?? {})],
-        [t("Limits"), found.own ? t("set for this channel") : found.policy ? t("default for its type") : t("none")],
+        [t("Kept"), describeLimits(found.policy ?? { max_age_s: found.max_age_s })],
+        [t("Limits"), found.own ? t("set for this channel") : found.policy ? t("default for its type") : found.max_age_s ? "wukong.retentionMaxAge" : t("none")],
         [t("Messages"), number(found.messages ?? 0)],
         [t("Oldest message"), clock((found.oldest ?? 0) * 1000)],
         [t("Deleted so far"), number(found.first_seq - 1)],
