@@ -23,6 +23,7 @@ from wukong.channel.commands import (
 from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
@@ -82,16 +83,20 @@ CHAPTERS = (
     "golden_v14_keys.json",
     "golden_v15_revocations.json",
     "golden_v16_slot_count.json",
+    "golden_v16_lists.json",
 )
 
 
-_FORMAT_16 = commands.PutCopy(COPY_SETTINGS, 576460752303423519, [], encode(Settings(format=16, slot_count=1)))
-
-NEW: list[list[Command]] = [
-    [commands.RaiseFormat(15, 1), commands.RaiseFormat(16, 1), commands.RaiseFormat(16)],
-    [_FORMAT_16],
-    [commands.RaiseFormat(16, 4)],
+_V3 = commands.PutCopy(COPY_SETTINGS, 576460752303423520, [], encode(Settings(format=16, api_version=3, slot_count=1)))
+_CHANNELS = (ChannelId(2, "listed"), ChannelId(9, "listed"))
+_CHANGES: list[Command] = [
+    *(commands.PutChannel(channel, add=["stays", "leaves", "returns"]) for channel in _CHANNELS),
+    *(commands.RemoveMembers(channel, ["leaves", "returns"]) for channel in _CHANNELS),
+    commands.PutChannel(_CHANNELS[0], add=["returns"]),
+    commands.AddTemporaryMembers(_CHANNELS[1], ["returns", "temporary"]),
 ]
+
+NEW: list[list[Command]] = [_CHANGES, [_V3], _CHANGES]
 
 
 def path(chapter: str) -> Path:

@@ -18,7 +18,9 @@ from wukong.limits import MAX_STRING_BYTES
 IDS = re.compile(r"(\w+_)?(uid|uids|channel_id|client_msg_no|client_msg_nos|subscribers|members|denied|allowed)")
 LONGEST_STORED_ID_BYTES = 2 * MAX_STRING_BYTES + 1
 # Lists that the route ignores or only repeats, and one whose failures it reports one by one.
-UNCHECKED_LISTS = re.compile(r"/route/batch|/user/systemuids_\w+_cache|/channel/\w+_remove_all|/message/sendbatch")
+UNCHECKED_LISTS = re.compile(
+    r"/route/batch|/message/cmd/\w+|/user/systemuids_\w+_cache|/channel/\w+_remove_all|/message/sendbatch"
+)
 
 
 def variants(kind: msgspec.inspect.Type, example: Any, text: str, name: str = "uids") -> Iterator[tuple[str, Any]]:
