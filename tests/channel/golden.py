@@ -20,10 +20,11 @@ from wukong.channel.commands import (
     encode_entry,
     encode_pack,
 )
-from wukong.channel.copies import COPY_SETTINGS
+from wukong.channel.copies import COPY_SETTINGS, COPY_STRANGERS
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
 from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import routed_digest
 from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
@@ -84,19 +85,36 @@ CHAPTERS = (
     "golden_v15_revocations.json",
     "golden_v16_slot_count.json",
     "golden_v16_lists.json",
+    "golden_v16_senders.json",
 )
 
 
-_V3 = commands.PutCopy(COPY_SETTINGS, 576460752303423520, [], encode(Settings(format=16, api_version=3, slot_count=1)))
-_CHANNELS = (ChannelId(2, "listed"), ChannelId(9, "listed"))
-_CHANGES: list[Command] = [
-    *(commands.PutChannel(channel, add=["stays", "leaves", "returns"]) for channel in _CHANNELS),
-    *(commands.RemoveMembers(channel, ["leaves", "returns"]) for channel in _CHANNELS),
-    commands.PutChannel(_CHANNELS[0], add=["returns"]),
-    commands.AddTemporaryMembers(_CHANNELS[1], ["returns", "temporary"]),
-]
+def _settings(version: int, **fields: Any) -> Command:
+    return commands.PutCopy(COPY_SETTINGS, 576460752303423520 + version, [], encode(Settings(slot_count=1, **fields)))
 
-NEW: list[list[Command]] = [_CHANGES, [_V3], _CHANGES]
+
+def _sends(name: str) -> list[Command]:
+    group, chat, user = ChannelId(2, name), ChannelId(1, f"{name}@stranger"), ChannelId(1, name)
+    event = group, "n", "main", "e", "stream.close", commands.EVENT_CLOSE, name
+    return [
+        commands.SendMessage(group, False, "a", b"missing"),
+        commands.PutChannel(group, commands.ChannelInfo(send_ban=True), ["a"]),
+        commands.SendMessage(group, True, "a", b"command"),
+        commands.SendMessage(group, False, "a", b"trusted", trusted=True),
+        commands.SendMessage(group, False, "a", b"obeys", trusted=True, obeys_bans=True),
+        commands.PostEvent(*event, is_silent=True),
+        commands.PutChannel(user, commands.ChannelInfo(allow_stranger=True)),
+        commands.SendMessage(chat, False, "stranger", b"before"),
+        *([commands.PutCopy(COPY_STRANGERS, 1, [], b"\1" + routed_digest(name))] if name == "new" else []),
+        commands.SendMessage(chat, False, "stranger", b"after"),
+    ]
+
+
+NEW: list[list[Command]] = [
+    [_settings(1, format=15, api_version=3, whitelist_off_of_person=False), *_sends("old")],
+    [_settings(2, format=16, api_version=3, whitelist_off_of_person=False), *_sends("new")],
+    [commands.ForgetUser("new"), _settings(3, format=16)],
+]
 
 
 def path(chapter: str) -> Path:

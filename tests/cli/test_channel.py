@@ -1,4 +1,5 @@
 import asyncio
+from pathlib import Path
 from uuid import uuid4
 
 import pytest
@@ -205,6 +206,20 @@ def test_commands_fail_if_the_type_of_a_chat_is_omitted(on_node: RunWukong, name
             assert result.exit_code and "type" in result.stderr, command
         assert f"--type {kind}" in on_node("history", channel).stderr
     assert on_node("channel", "delete", name, "--type", "group").exit_code == 0
+
+
+@pytest.mark.slow
+def test_delete_closes_channels_of_all_types_with_api_version_3(wukong: RunWukong, tmp_path: Path) -> None:
+    server = ServerProcess(tmp_path, {"wukong": {"apiVersion": 3}})
+    server.start()
+    try:
+        options = "-t", "6", "--api", server.http_url
+        wukong("channel", "create", "news", "ann", *options)
+        assert wukong("channel", "delete", "news", *options).stdout == "channel news: closed\n"
+        refused = wukong("send", "news", "hello", "-u", "ann", "--tcp", f"127.0.0.1:{server.tcp_port}", *options)
+        assert "disbanded" in refused.stderr
+    finally:
+        server.kill()
 
 
 @pytest.mark.parametrize("kind", ["3", "6", "10"])

@@ -79,7 +79,7 @@ _REFUSALS_OF_PERSONS: dict[int, str] = {
     ReasonCode.IN_BLACKLIST: "the receiver has the sender on their denylist",
     ReasonCode.NOT_ALLOW_SEND: "a pre-send hook has refused the message",
     ReasonCode.NOT_IN_WHITELIST: "the receiver does not have the sender on their allowlist",
-    ReasonCode.SEND_BAN: "the sender is muted (their send_ban is set)",
+    ReasonCode.SEND_BAN: "the sender is muted (their send_ban is set), or the chat has a send ban",
 }
 
 

@@ -31,6 +31,7 @@ from wukong.api.v2_console.nodes import ClusterRoutes, ConsoleSlot, path_int
 from wukong.channel.channel_ranges import ChannelRange
 from wukong.channel.commands import LIST_ALLOW, LIST_DENY
 from wukong.channel.messages.views.dialects import V2
+from wukong.channel.permissions import checks_senders_as_v3
 from wukong.channel.queries import Device
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
@@ -125,7 +126,9 @@ class StoredDataRoutes:
         self._nodes.resolve(query.node_id)
         entries, more = await list_channels(self._full_scan, query, request)
         mark = _partial_mark(self._full_scan, query.channel_id, query.channel_type)
-        return {"total": 0, "more": int(more), "data": [_channel(entry) for entry in entries], **mark}
+        # For `wukong channel`, which says whether users can still send to a disbanded channel.
+        rule = {"closes_all_types": True} if checks_senders_as_v3(self._slots.settings) else {}
+        return {"total": 0, "more": int(more), "data": [_channel(entry) for entry in entries], **mark, **rule}
 
     @get(f"{_CHANNEL}/subscribers", has_cors=False)
     async def subscribers(self, request: web.Request) -> AsyncIterator[str]:
