@@ -76,6 +76,7 @@ def test_every_kind_of_change_has_a_line() -> None:
         ([allow(c.OP_ADD, "a", of=ANN)], []),
         ([allow(c.OP_CLEAR, of=ANN)], ["replaced_allowlist"]),
         ([c.SetToken("a", 0, b"1", 1), c.SetToken("a", 0, b"2", 1), c.QuitDevices("a", [0])], ["token a", "logout a"]),
+        ([c.QuitDevice("a", [0], "x"), c.QuitDevice("a", [0], "y"), c.QuitSession("a", [0], 1)], ["logout a"] * 2),
         ([c.SetFileAccess(bytes(32))], ["private_files"]),
         ([c.ReplaceFileSecret(bytes(32)), c.EndDownloadKeys(bytes(16))], ["file_secret"]),
         ([c.SetFileAccess(bytes(32)), c.SetFileAccess(b"")], []),

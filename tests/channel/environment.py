@@ -348,7 +348,9 @@ class ChannelEnvironment:
         mine = [device for device in self.model.devices if device.node == step.node]
         if mine:
             device = mine[step.number % len(mine)]
-            self.propose(step.node, commands.CloseSession(device.uid, device.session))
+            close = commands.CloseSession(device.uid, device.session, "idle_timeout")
+            by_id = commands.QuitSession(device.uid, [device.flag], device.session, 200, "bye")
+            self.propose(step.node, close if step.number else by_id)
 
     def _reset(self, step: Step) -> None:
         assert isinstance(step.command, commands.PutChannel)

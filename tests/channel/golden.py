@@ -20,11 +20,9 @@ from wukong.channel.commands import (
     encode_entry,
     encode_pack,
 )
-from wukong.channel.copies import COPY_SETTINGS, COPY_STRANGERS
+from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.row_keys import routed_digest
 from wukong.channel.schema.rows import Settings, encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
@@ -86,35 +84,32 @@ CHAPTERS = (
     "golden_v16_slot_count.json",
     "golden_v16_lists.json",
     "golden_v16_senders.json",
+    "golden_v16_devices.json",
 )
 
 
-def _settings(version: int, **fields: Any) -> Command:
-    return commands.PutCopy(COPY_SETTINGS, 576460752303423520 + version, [], encode(Settings(slot_count=1, **fields)))
+def _settings(version: int, log_format: int) -> Command:
+    events = ["user.onlinestatus", "user.session.status"]
+    settings = Settings(format=log_format, api_version=3, token_auth_on=True, webhook_on=True, webhook_events=events)
+    return commands.PutCopy(COPY_SETTINGS, 576460752303423523 + version, [], encode(settings))
 
 
-def _sends(name: str) -> list[Command]:
-    group, chat, user = ChannelId(2, name), ChannelId(1, f"{name}@stranger"), ChannelId(1, name)
-    event = group, "n", "main", "e", "stream.close", commands.EVENT_CLOSE, name
-    return [
-        commands.SendMessage(group, False, "a", b"missing"),
-        commands.PutChannel(group, commands.ChannelInfo(send_ban=True), ["a"]),
-        commands.SendMessage(group, True, "a", b"command"),
-        commands.SendMessage(group, False, "a", b"trusted", trusted=True),
-        commands.SendMessage(group, False, "a", b"obeys", trusted=True, obeys_bans=True),
-        commands.PostEvent(*event, is_silent=True),
-        commands.PutChannel(user, commands.ChannelInfo(allow_stranger=True)),
-        commands.SendMessage(chat, False, "stranger", b"before"),
-        *([commands.PutCopy(COPY_STRANGERS, 1, [], b"\1" + routed_digest(name))] if name == "new" else []),
-        commands.SendMessage(chat, False, "stranger", b"after"),
-    ]
-
-
-NEW: list[list[Command]] = [
-    [_settings(1, format=15, api_version=3, whitelist_off_of_person=False), *_sends("old")],
-    [_settings(2, format=16, api_version=3, whitelist_off_of_person=False), *_sends("new")],
-    [commands.ForgetUser("new"), _settings(3, format=16)],
+_DEVICES: list[Command] = [
+    commands.SetToken("dora", 0, b"shared", 0),
+    commands.SetToken("dora", 0, b"own", 1, device_id="phone"),
+    commands.OpenSession("dora", 1, 0, "tablet", b"shared"),
+    commands.OpenSession("dora", 2, 0, "phone", b"own"),
+    commands.QuitSession("dora", [0, 1], 2, 200, "bye"),
+    commands.OpenSession("dora", 3, 0, "phone", b"own"),
+    commands.CloseSession("dora", 3, "idle_timeout", "asleep"),
+    commands.QuitDevice("dora", [0, 1], "tablet", 1_700_000_100, 201, "lost"),
+    commands.QuitDevice("dora", [2], "desk"),
+    commands.SetToken("dora", 1, b"web", 0, device_id="tab"),
+    commands.OpenSession("dora", 4, 1, "tab", b"web"),
+    commands.QuitDevices("dora", [1], 202, "all"),
 ]
+
+NEW: list[list[Command]] = [[_settings(1, 16)], _DEVICES]
 
 
 def path(chapter: str) -> Path:

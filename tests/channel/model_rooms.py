@@ -61,7 +61,7 @@ class Rooms(Members, Users):
     def _on_ForgetUser(self, command: commands.ForgetUser) -> Reply:
         """Forget the user in all channels at once. The machine also needs ForgetInChannel for that."""
         uid = command.uid
-        self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
+        self._delete_tokens(uid)
         entries, sessions = self._report_ended_sessions(uid), self.sessions_of(uid)
         for device in sessions[: presence.QUIT_SESSIONS]:
             self._end(device, True, "", 2_000, entries)

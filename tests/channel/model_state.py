@@ -7,7 +7,7 @@ from typing import Any
 from zlib import crc32
 
 from wukong.channel.commands import ChannelInfo, Command, NodeRow, ReportedContent, RetentionPolicy, StageMembers
-from wukong.channel.integrations.webhooks import ChangeEvent, ReminderProgress
+from wukong.channel.integrations.webhooks import ChangeEvent, ReminderProgress, SessionChange
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
@@ -26,8 +26,9 @@ ERASED = 16
 COPY_USER, COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_BOT, COPY_STRANGERS = 1, 2, 3, 4, 5, 6
 
 NOTIFY, OFFLINE, ONLINE, CHANGE, BLOCK, REPORT, UNREAD = 1, 2, 4, 8, 64, 128, 48
+SESSION = 129
 EVENTS = {"msg.notify": NOTIFY, "msg.offline": OFFLINE, "user.onlinestatus": ONLINE, "msg.change": CHANGE}
-EVENTS |= {"user.block": BLOCK, "msg.report": REPORT, "msg.unread": UNREAD}
+EVENTS |= {"user.block": BLOCK, "msg.report": REPORT, "msg.unread": UNREAD, "user.session.status": SESSION}
 
 # An effect in the form that tests compare: its kind, then its fields. See `Model.apply`.
 EffectTuple = tuple[Any, ...]
@@ -351,6 +352,7 @@ class Event:
     uids: list[str] | None = None
     """seq and uids: of a further msg.offline event, whose message may not exist."""
     progress: ReminderProgress | None = None
+    sessions: list[SessionChange] | None = None
 
 
 @dataclass
@@ -411,6 +413,10 @@ class ModelState:
         self.consecutive_bot_messages: dict[ChannelId, tuple[int, int]] = {}
         self.tokens: dict[tuple[str, int], tuple[bytes, int]] = {}
         self.token_cutoffs: dict[str, int] = {}
+        # By uid, flag and device id: hash, level and time. After a logout the hash is empty.
+        self.device_tokens: dict[tuple[str, int, str], tuple[bytes, int, int]] = {}
+        # By uid, flag or None for all, and device id.
+        self.device_cutoffs: dict[tuple[str, int | None, str], int] = {}
         # Replaced hashes with their end. They count only while the device has a token.
         self.earlier_tokens: dict[tuple[str, int], list[tuple[bytes, int]]] = {}
         self.devices: list[Device] = []
@@ -499,7 +505,7 @@ class ModelState:
     # -- webhooks --
 
     def knows(self, kind: int) -> bool:
-        return self.settings.format >= {CHANGE: 6, BLOCK: 10, REPORT: 10, UNREAD: 13}.get(kind, 1)
+        return self.settings.format >= {CHANGE: 6, BLOCK: 10, REPORT: 10, UNREAD: 13, SESSION: 16}.get(kind, 1)
 
     def wants(self, kind: int) -> bool:
         events = self.settings.webhook_events or ["msg.notify", "msg.offline", "user.onlinestatus"]

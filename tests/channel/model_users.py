@@ -22,6 +22,7 @@ from tests.channel.model_state import (
     ONLINE,
     PERSON,
     REFUSED,
+    SESSION,
     SLAVE,
     TEMP,
     UNREAD,
@@ -32,6 +33,7 @@ from wukong.channel import commands
 from wukong.channel.commands import BAN_USER, MUTE_USER
 from wukong.channel.copies import COPY_USER
 from wukong.channel.integrations import dead_letters, webhooks
+from wukong.channel.integrations.webhooks import SessionChange
 from wukong.channel.legacy import shared_limits
 from wukong.channel.messages.deletion.erasure_records import erasure_digest
 from wukong.channel.schema.effects import Message
@@ -39,6 +41,7 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import LONGER_RESTRICTION, NOT_FOUND, VERSION_CONFLICT, Reply
 from wukong.channel.schema.rows import rows_per_command
 from wukong.channel.users import moderation, presence
+from wukong.channel.users.tokens import EARLIER_TOKEN_MS, EARLIER_TOKENS_COUNT
 from wukong.constants import FROM_BOT, SETTING_STREAM
 
 
@@ -166,7 +169,7 @@ class Users(Reminders):
         return self._copy("", COPY_USER, [uid], value)
 
     def _end_banned_sessions(self, uid: str) -> int:
-        entries = self._report_ended_sessions(uid) if self.wants(ONLINE) else []
+        entries = self._report_ended_sessions(uid) if self._reports_sessions else []
         sessions = self.sessions_of(uid)
         room = presence.QUIT_SESSIONS if self.settings.format >= 3 else len(sessions)
         for device in sessions[:room]:
@@ -180,29 +183,91 @@ class Users(Reminders):
             return Reply(BAN)
         if info.disband:
             return Reply(DISBANDED)
-        key = (command.uid, command.device_flag)
-        replaced, _ = self.tokens.get(key, (b"", SLAVE))
-        earlier = []
-        if command.keep_earlier and replaced and self.settings.format >= 9:
-            earlier = [each for each in self.earlier_tokens[key] if self.now_ms < each[1]]
-            earlier.append((replaced, self.now_ms + presence.EARLIER_TOKEN_MS))
-        self.earlier_tokens[key] = earlier[-presence.EARLIER_TOKENS_COUNT :]
-        self.tokens[key] = (command.token_hash, command.level)
+        device_id = command.device_id if self.settings.format >= 16 else ""
+        if device_id:
+            own = (command.token_hash, command.level, self.now_ms)
+            self.device_tokens[command.uid, command.device_flag, device_id] = own
+        else:
+            self._set_shared_token(command)
         if command.token_hash and self.wants(UNREAD):
             self.suspended_uids.discard(command.uid)
         if command.level == MASTER:
             for device in self.sessions_of(command.uid, command.device_flag):
                 # Connected until its socket is closed ten seconds later. A login before that ends the session once
                 # more.
-                self._add_ended_effect(device, True, "账号在其他设备上登录", 10_000)
+                if device.device_id.strip() != device_id:
+                    self._add_ended_effect(device, True, "账号在其他设备上登录", 10_000)
         return Reply()
 
+    def _set_shared_token(self, command: commands.SetToken) -> None:
+        key = (command.uid, command.device_flag)
+        replaced, _ = self.tokens.get(key, (b"", SLAVE))
+        earlier = []
+        if command.keep_earlier and replaced and self.settings.format >= 9:
+            earlier = [each for each in self.earlier_tokens[key] if self.now_ms < each[1]]
+            earlier.append((replaced, self.now_ms + EARLIER_TOKEN_MS))
+        self.earlier_tokens[key] = earlier[-EARLIER_TOKENS_COUNT:]
+        self.tokens[key] = (command.token_hash, command.level)
+        if not command.token_hash:
+            self._delete_device_tokens(*key)
+
+    def _delete_device_tokens(self, *prefix: object) -> None:
+        self.device_tokens = {key: own for key, own in self.device_tokens.items() if key[: len(prefix)] != prefix}
+
+    def _delete_tokens(self, uid: str) -> None:
+        self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
+        self._delete_device_tokens(uid)
+
+    def _on_QuitDevice(self, command: commands.QuitDevice) -> Reply:
+        uid, device_id, flags = command.uid, command.device_id, set(command.device_flags)
+        entries = self._report_ended_sessions(uid)
+        sessions = [d for d in self.sessions_of(uid) if d.flag in flags and d.device_id.strip() == device_id]
+        was_found = False
+        for flag in flags:
+            is_known = (uid, flag, device_id) in self.device_tokens or any(each.flag == flag for each in sessions)
+            was_found |= is_known
+            if is_known or len(flags) == 1 or self.tokens.get((uid, flag), (b"",))[0]:
+                self.device_tokens[uid, flag, device_id] = (b"", SLAVE, self.now_ms)
+        if command.cutoff_s:
+            key = (uid, min(flags) if len(flags) == 1 else None, device_id)
+            earlier_s = self.device_cutoffs.get(key, 0)
+            self.device_cutoffs[key] = max(command.cutoff_s, 0 if self._is_far_ahead(earlier_s) else earlier_s)
+        return self._quit(command, sessions, entries, was_found=was_found)
+
+    def _on_QuitSession(self, command: commands.QuitSession) -> Reply:
+        entries = self._report_ended_sessions(command.uid)
+        of_flags = (each for each in self.sessions_of(command.uid) if each.flag in command.device_flags)
+        sessions = [each for each in of_flags if each.session == command.session]
+        return self._quit(command, sessions, entries, was_found=bool(sessions))
+
+    def _quit(
+        self,
+        command: commands.QuitDevice | commands.QuitSession,
+        sessions: list[Device],
+        entries: list[SessionChange],
+        *,
+        was_found: bool,
+    ) -> Reply:
+        for device in sessions[: presence.QUIT_SESSIONS]:
+            self._end(device, True, command.text, 2_000, entries, command.reason)
+        self._add_status_event(entries)
+        return Reply(message_seq=len(sessions[presence.QUIT_SESSIONS :]), level=int(was_found))
+
+    def _is_far_ahead(self, cutoff_s: int) -> bool:
+        return cutoff_s - self.now_ms // 1000 > 60
+
+    def cutoff_of_login(self, login: commands.OpenSession) -> int:
+        keys = [(login.uid, flag, login.device_id.strip()) for flag in (login.device_flag, None)]
+        return max(self.token_cutoffs.get(login.uid, 0), *(self.device_cutoffs.get(key, 0) for key in keys))
+
     def _on_QuitDevices(self, command: commands.QuitDevices) -> Reply:
-        is_swept = self.wants(ONLINE) or self.settings.format >= 4
+        is_swept = self._reports_sessions or self.settings.format >= 4
         entries = self._report_ended_sessions(command.uid) if is_swept else []
         room = presence.QUIT_SESSIONS if self.settings.format >= 3 else 1 << 30
         left = 0
+        reason, text = (command.reason, command.text) if self.settings.format >= 16 else (0, "")
         for flag in dict.fromkeys(command.device_flags):
+            self._delete_device_tokens(command.uid, flag)
             has_token = (command.uid, flag) in self.tokens
             if has_token and self.settings.format >= 4:
                 del self.tokens[command.uid, flag]
@@ -212,7 +277,7 @@ class Users(Reminders):
                 for device in self.sessions_of(command.uid, flag):
                     if room:
                         room -= 1
-                        self._end(device, True, "", 2_000, entries)
+                        self._end(device, True, text, 2_000, entries, reason)
                     else:
                         left += 1
         self._add_status_event(entries)
@@ -220,9 +285,14 @@ class Users(Reminders):
 
     def _on_RevokeTokens(self, command: commands.RevokeTokens) -> Reply:
         uid, earlier_s = command.uid, self.token_cutoffs.get(command.uid, 0)
-        is_wrong = earlier_s > command.cutoff_s and earlier_s - self.now_ms // 1000 > 60
+        is_wrong = earlier_s > command.cutoff_s and self._is_far_ahead(earlier_s)
         self.token_cutoffs[uid] = command.cutoff_s if is_wrong else max(earlier_s, command.cutoff_s)
-        self.tokens = {key: token for key, token in self.tokens.items() if key[0] != uid}
+        self.device_cutoffs = {
+            key: cutoff_s
+            for key, cutoff_s in self.device_cutoffs.items()
+            if key[0] != uid or (cutoff_s > command.cutoff_s and not self._is_far_ahead(cutoff_s))
+        }
+        self._delete_tokens(uid)
         left = self._on_EndRevokedSessions(commands.EndRevokedSessions(uid, self.now_ms)).message_seq
         return Reply(message_seq=left, timestamp=self.now_ms, level=earlier_s if is_wrong else 0)
 
@@ -242,9 +312,11 @@ class Users(Reminders):
             token, level = self.tokens.get((command.uid, command.device_flag), (b"", SLAVE))
             earlier = self.earlier_tokens.get((command.uid, command.device_flag), [])
             valid = [token, *(each for each, end_ms in earlier if self.now_ms < end_ms)]
+            if own := self.device_tokens.get((command.uid, command.device_flag, command.device_id.strip())):
+                token, level, valid = own[0], own[1], [own[0]]
             if not token or command.token_hash not in valid:
                 return Reply(AUTH_FAIL)
-        if command.issued_s is not None and command.issued_s < self.token_cutoffs.get(command.uid, 0):
+        if command.issued_s is not None and command.issued_s < self.cutoff_of_login(command):
             return Reply(AUTH_FAIL)
         if self._is_restricted(command.uid, BAN_USER):
             return Reply(BAN)
@@ -252,19 +324,20 @@ class Users(Reminders):
         new = Device(command.uid, self.node, self.incarnation, session, flag, level, command.device_id, self.now_ms)
         before = self.sessions_of(command.uid, flag)
         entries = []
-        if self.settings.format >= 2:
+        is_v3 = self.settings.api_version == 3 and self.settings.format >= 16
+        if is_first := self.settings.format >= 2 and not is_v3:
             # The new session is reported before the ones that it ends.
             self.devices.append(new)
-            entries.append(self._status(new, 1))
+            entries.append(self._status(new))
         entries += self._report_ended_sessions(command.uid)
         for device in before:
             if device.device_id == command.device_id:
                 self._end(device, False, "", 2_000, entries)
             elif level == MASTER:
-                self._end(device, True, "login in other device", 2_000, entries)
-        if self.settings.format < 2:
+                self._end(device, True, "presence_conflict" if is_v3 else "login in other device", 2_000, entries)
+        if not is_first:
             self.devices.append(new)
-            entries.append(self._status(new, 1))
+            entries.append(self._status(new))
         self._add_status_event(entries)
         self._effects.append(("started", command.uid, self.node, self.incarnation, session, flag, level))
         return Reply(level=level)
@@ -272,20 +345,24 @@ class Users(Reminders):
     def _on_CloseSession(self, command: commands.CloseSession) -> Reply:
         for device in self.sessions_of(command.uid):
             if (device.node, device.session) == (self.node, command.session):
-                entries = self._report_ended_sessions(command.uid) if self.wants(ONLINE) else []
+                entries = self._report_ended_sessions(command.uid) if self._reports_sessions else []
                 self.devices.remove(device)
                 self._record_end(device.uid, (self.now_ms, self.now_ms))
-                self._add_status_event([*entries, self._status(device, 0)])
+                why = command.close_reason or "peer_closed"
+                self._add_status_event([*entries, self._status(device, why, KICK * (why == "kicked"), command.text)])
                 self._effects.append(
                     ("ended", command.uid, self.node, self.incarnation, command.session, False, 0, "", 0)
                 )
         return Reply()
 
-    def _end(self, device: Device, kicked: bool, text: str, close_ms: int, entries: list[str]) -> None:
+    def _end(
+        self, device: Device, kicked: bool, text: str, close_ms: int, entries: list[SessionChange], reason: int = 0
+    ) -> None:
         self.devices.remove(device)
         self._record_end(device.uid, (self.now_ms, self.now_ms))
-        entries.append(self._status(device, 0))
-        self._add_ended_effect(device, kicked, text, close_ms)
+        reason = self._add_ended_effect(device, kicked, text, close_ms, reason)
+        cause = ("kicked", reason, text) if kicked else ("replaced", 0, "presence_conflict")
+        entries.append(self._status(device, *cause))
 
     def _record_end(self, uid: str, end: tuple[int, int]) -> None:
         if self.settings.format >= 7:
@@ -299,10 +376,11 @@ class Users(Reminders):
         seen, ended = zip((0, 0), *self.session_ends.get(uid, ()), *unreported, strict=True)
         return None if self.sessions_of(uid) else (max(seen), max(ended))
 
-    def _add_ended_effect(self, device: Device, kicked: bool, text: str, close_ms: int) -> None:
-        reason = KICK if kicked and text != "tokens revoked" else 0
+    def _add_ended_effect(self, device: Device, kicked: bool, text: str, close_ms: int, reason: int = 0) -> int:
+        reason = (reason or KICK) if kicked and text != "tokens revoked" else 0
         where = (device.uid, device.node, device.incarnation, device.session)
         self._effects.append(("ended", *where, kicked, reason, text, close_ms))
+        return reason
 
     # -- nodes --
 
@@ -415,22 +493,31 @@ class Users(Reminders):
             del self.unread_checks[key]
         return Reply()
 
-    def _add_status_event(self, entries: list[str]) -> None:
-        if entries:
-            self._add_event({ONLINE}, entries=list(entries))
+    @property
+    def _reports_sessions(self) -> bool:
+        return self.wants(ONLINE) or self.wants(SESSION)
 
-    def _status(self, device: Device, online: int) -> str:
-        """Status entry after the change. Ended sessions count until they are reported."""
+    def _add_status_event(self, changes: list[SessionChange]) -> None:
+        if changes:
+            entries = [
+                f"{c.uid}-{c.device_flag}-{int(not c.close_reason)}-{c.session}-{c.flag_count}-{c.total_count}"
+                for c in changes
+            ]
+            self._add_event({ONLINE}, entries=entries)
+            self._add_event({SESSION}, entries=entries, sessions=list(changes))
+
+    def _status(self, device: Device, close_reason: str = "", code: int = 0, text: str = "") -> SessionChange:
+        """A session's start or end, with the counts after it. Ended sessions count until they are reported."""
         flags = [other.flag for other in self.devices + self.ended_sessions if other.uid == device.uid]
-        counts = f"{flags.count(device.flag)}-{len(flags)}"
-        return f"{device.uid}-{device.flag}-{online}-{device.session}-{counts}"
+        session = (device.uid, device.flag, device.device_id, device.node, device.session)
+        return SessionChange(*session, flags.count(device.flag), len(flags), self.now_ms, close_reason, code, text)
 
-    def _report_ended_sessions(self, uid: str) -> list[str]:
+    def _report_ended_sessions(self, uid: str) -> list[SessionChange]:
         entries = []
         for device in sorted((d for d in self.ended_sessions if d.uid == uid), key=_place):
             self.ended_sessions.remove(device)
             self._record_end(uid, self._end_with_node(device))
-            entries.append(self._status(device, 0))
+            entries.append(self._status(device, "server_stop", 0, "node_ended"))
         return entries
 
     def _node_ended(self, node: int, incarnation: int, now_ms: int) -> None:
@@ -438,7 +525,7 @@ class Users(Reminders):
             self.node_ends[node, incarnation] = self.now_ms, max(self.now_ms, now_ms)
         self.ended_sessions += [device for device in self.devices if device.node == node]
         self.devices = [device for device in self.devices if device.node != node]
-        if self.wants(ONLINE):
+        if self._reports_sessions:
             self.sweep = ()
             self.woken.add(ONLINE)
 

@@ -64,6 +64,7 @@ OPPOSITES = [
     (commands.SetToken("bob", 1, b"old", 0), commands.ForgetUser("bob")),
     (commands.SetToken("bob", 1, b"old", 0), commands.RevokeTokens("bob", 100)),
     (commands.RevokeTokens("bob", 100), commands.RevokeTokens("bob", 200)),
+    (commands.SetToken("bob", 1, b"old", 0, device_id="d"), commands.QuitDevice("bob", [0, 1], "d")),
     (commands.React(TEAM, 1, 7, "bob", "x"), commands.React(TEAM, 1, 7, "bob", "")),
     (commands.PinMessage(TEAM, 1, 7, "bob", True), commands.PinMessage(TEAM, 1, 7, "ann", False)),
     (commands.UpdateConversation(TEAM, "bob", 0), commands.MarkConversation(TEAM, "bob", commands.MARK_UNREAD)),
