@@ -28,6 +28,7 @@ from wukong.api.files.routes import FileRoutes
 from wukong.api.messages.messages import Messages
 from wukong.api.messages.streams import Events
 from wukong.api.user_calls.calls import UserCalls
+from wukong.api.users.devices import UserDevices
 from wukong.api.users.forgetting import LoginEraser
 from wukong.api.users.moderation import Moderation
 from wukong.api.users.report_lists import ReportLists
@@ -86,6 +87,7 @@ class UseCases:
         app_commands = AppCommands(self.slots, is_enabled=sends_app_commands)
         self.events = Events(self.slots)
         self.users = Users(self.slots, accepts_signed_tokens)
+        self.devices = UserDevices(self.slots)
         self.revocations = Revocations(self.slots)
         self.reports = Reports(self.slots)
         self.report_lists = ReportLists(self.slots)

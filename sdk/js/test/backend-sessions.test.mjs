@@ -130,3 +130,18 @@ test("allow judges a session and a logout before any request", async (context) =
   }
   assert.deepEqual(requests, []);
 });
+
+test("a request for one device is not sent while a node could ignore its id, or if the id is missing", async (context) => {
+  const server = serve(context);
+  const { api } = server;
+  for (const answer of [() => refuse(404), () => ({ devices: [], is_available: false })]) {
+    server.answer = answer;
+    await assert.rejects(api.userToken({ uid: "ann", token: "t", device_id: "phone" }), { code: "upgrade_needed" });
+    await assert.rejects(api.logOut({ uid: "ann", session_id: 7 }), { code: "upgrade_needed" });
+  }
+  for (const target of [{ device_id: undefined }, { device_id: "" }, { session_id: null }, { session_id: 0 }]) {
+    await assert.rejects(api.userDeviceQuit({ uid: "ann", ...target }), TypeError);
+  }
+  await assert.rejects(createBackend(api, "ann", WS)("session", { device_id: 7 }), { status: 400 });
+  assert.deepEqual(new Set(server.requests.map(({ path }) => path)), new Set(["/user/devices?uid=ann"]));
+});

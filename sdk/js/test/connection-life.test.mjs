@@ -155,12 +155,12 @@ timedTest("a uid that can never log in stops the client with the reason", async 
   }
 });
 
-timedTest("a kick is final, but a ban or another disconnect is not", async () => {
+timedTest("a logout with any code is final, but a ban is not", async () => {
   for (const [reasonCode, reason, expected] of [
     [12, "", ["stopped", "logged out, or logged in elsewhere", 1]],
     [12, "bye", ["stopped", "bye", 1]],
     [12, "banned", ["waiting", "banned", 1]],
-    [15, "restart", ["waiting", "restart", 0]],
+    [200, "stolen", ["stopped", "stolen", 1]],
   ]) {
     const { server, log, state } = await connect();
     await server.write({ method: "disconnect", params: { reasonCode, reason } });

@@ -106,6 +106,18 @@ pageTest("a banner stays while the client reconnects, and says when it has stopp
   assert.deepEqual([page.read(".connection"), page.read("textarea")], [["Not connected."], []]);
 });
 
+for (const [reason, banner] of [
+  ["", "You were logged out."],
+  ["<b>lost</b>", "You were logged out: <b>lost</b>"],
+]) {
+  pageTest(`a logout shows its reason "${reason}" as text`, async (page, world) => {
+    await page.open();
+    world.notify("disconnect", { reasonCode: 200, reason });
+    await world.pass();
+    assert.deepEqual(page.read(".connection"), [banner]);
+  });
+}
+
 pageTest("a ban shows in a banner, and closes the field until it ends", async (page, world) => {
   await page.open();
   world.isOffline = true;

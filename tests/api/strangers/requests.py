@@ -130,6 +130,7 @@ def _changed_fields(own: Circle) -> dict[str, dict[str, Any]]:
         "GET /message/search": lunch,
         "GET /retention": lunch,
         "GET /retention/kept": lunch,
+        "GET /user/devices": {"uid": "bob"},
         "GET /user/restricted": lunch,
         "POST /channel/messageupdates": {"update_cursor": own.updates_cursor},
         "POST /file/delete": file,

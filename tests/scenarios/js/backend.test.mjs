@@ -13,7 +13,7 @@ import Fastify from "fastify";
 import Koa from "koa";
 import { WebSocket } from "ws";
 import { createBackend, createHandler, signToken } from "wukong-im-client/backend";
-import { api, listen, until } from "./setup.mjs";
+import { api, connect, listen, until } from "./setup.mjs";
 
 const SECRET = process.env.WUKONG_SECRET;
 const group = (id) => ({ channel_id: id, channel_type: 2 });
@@ -320,4 +320,27 @@ test("the rules judge the stop of a bot's answer by its question", async () => {
   await createBackend(api, "ann", { allow })("stop_answer", body);
   await assert.rejects(createBackend(api, "ann", { allow: () => false })("stop_answer", body), { code: "not_allowed" });
   await assert.rejects(createBackend(api, "ben")("stop_answer", body), { code: "not_author" });
+});
+
+test("a client with a device id gets a token of its own, and stops with the reason of that device's logout", async () => {
+  const backend = await listen(createHandler(api, { authenticate }));
+  const clients = [await connect(backend, "dora", { deviceId: "kiosk" }), await connect(backend, "dora")];
+  const { devices } = await api.getUserDevices({ uid: "dora" });
+  const ids = ["own", "none"].map((token) => devices.find((each) => each.token === token).device_id);
+  assert.equal(ids[0], "kiosk");
+  for (const [index, client] of clients.entries()) {
+    const stopped = new Promise((resolve) => client.on("state", resolve));
+    const { hint } = await api.logOut({ uid: "dora", device_id: ids[index], reason: "lost", reason_code: 200 });
+    assert.match(hint, /shared token/);
+    assert.deepEqual(await stopped, { state: "stopped", reason: "lost", code: "logged_out", reasonCode: 200 });
+    assert.equal(clients[1 - index].state, "connected");
+    // The app has logged the user in again.
+    client.start();
+    await until(() => client.state === "connected");
+  }
+  const { session_id } = (await api.userOnlinestatus(["dora"])).find((each) => each.device_id === "kiosk");
+  await api.logOut({ uid: "dora", session_id });
+  await until(() => clients[0].state === "stopped");
+  assert.equal(clients[1].state, "connected");
+  clients[1].stop();
 });

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from wukong.cli.common.options import DEFAULT_API, Api, Tcp, Token, UserToken
+from wukong.cli.common.options import DEFAULT_API, Api, DeviceFlagOption, DeviceId, Tcp, Token, UserToken
 from wukong.cli.common.output import EXIT_REFUSED, is_interactive, run, warn
 
 
@@ -12,10 +12,8 @@ def chat(
     uid: Annotated[str, typer.Option("--uid", "-u", help="The user to log in as.")],
     to: Annotated[str, typer.Option("--to", help="Open a one-to-one chat with this user.", metavar="UID")] = "",
     group: Annotated[str, typer.Option("--group", help="Open this group.", metavar="CHANNEL")] = "",
-    device_flag: Annotated[
-        int,
-        typer.Option("--device-flag", help="Device type: 0 for app, 1 for web, 2 for PC.", metavar="N", min=0, max=255),
-    ] = 2,
+    device_flag: DeviceFlagOption = 2,
+    device_id: DeviceId = "",
     unread: Annotated[bool, typer.Option("--unread", help="Show all unread messages first.")] = False,
     tcp: Tcp = "",
     user_token: UserToken = "",
@@ -67,6 +65,7 @@ def chat(
                 uid,
                 token=user_token,
                 device_flag=device_flag,
+                device_id=device_id,
                 sync=provider,
                 changes=provider,
                 start="unread" if unread else "now",

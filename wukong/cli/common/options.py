@@ -161,6 +161,13 @@ UserToken = Annotated[
         callback=clean_token,
     ),
 ]
+DeviceFlagOption = Annotated[
+    int,
+    typer.Option("--device-flag", help="Device type: 0 for app, 1 for web, 2 for PC.", metavar="N", min=0, max=255),
+]
+DeviceId = Annotated[
+    str, typer.Option("--device-id", help="The device to log in as, if the token is for only one.", metavar="ID")
+]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 

@@ -19,7 +19,7 @@ export function setLogoutHandler(callback) {
   onLoggedOut = callback;
 }
 
-async function call(method, path, body) {
+async function call(method, path, body, onHint) {
   const headers = { "X-Wukong-Console": "1" };
   if (body !== undefined) headers["Content-Type"] = "application/json";
   let answer;
@@ -43,6 +43,7 @@ async function call(method, path, body) {
   if (value && typeof value.status === "number" && value.status !== 200 && !("nodes" in value)) {
     throw new ApiError(value.status, value.msg || `status ${value.status}`);
   }
+  onHint?.(answer.headers.get("X-Wukong-Hint") ?? "");
   return value;
 }
 
@@ -54,7 +55,8 @@ function withQuery(path, query = {}) {
 export const get = (path, query) => call("GET", withQuery(path, query));
 /** URL of a reported message's file. It has only the id, so the browser never loads an address that a user wrote. */
 export const reportedFileUrl = (id, messageKey) => `..${withQuery("/file/reported", { file: id, ...messageKey })}`;
-export const post = (path, body = {}) => call("POST", path, body);
+/** onHint: gets the server's hint about a request that has succeeded, or "". */
+export const post = (path, body = {}, onHint) => call("POST", path, body, onHint);
 
 /** URL of a console page; query: what the page shows. */
 export const pageUrl = (page, query) => withQuery(`#/${page}`, query);

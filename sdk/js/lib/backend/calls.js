@@ -40,7 +40,7 @@ export function createBackend(api, uid, options = {}) {
         if (call === "logout") {
             return endSessions(api, uid, options);
         }
-        return { ...(await createSession(api, uid, options)), calls: ["session", "logout", ...granted] };
+        return { ...(await createSession(api, uid, body.device_id, options)), calls: ["session", "logout", ...granted] };
     };
 }
 export function checkOptions({ grants = DEFAULT_GRANTS, tokenSecret }) {

@@ -13,8 +13,8 @@ export interface SessionOptions {
     /** With `tokenSecret`: one of the server's `wukong.tokenAudience`, if it has that setting. */
     tokenAudience?: string | undefined;
 }
-/** Returns what a client needs for its next connection. */
-export declare function createSession(api: WukongApi, uid: string, options: SessionOptions): Promise<{
+/** Returns what a client needs for its next connection. `deviceId` is the client's option, if it has set that. */
+export declare function createSession(api: WukongApi, uid: string, deviceId: unknown, options: SessionOptions): Promise<{
     uid: string;
     token: string;
     deviceFlag: 0 | 1 | 2;

@@ -8,6 +8,8 @@ export interface Login {
     token?: string | undefined;
     /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: the client's option, or 1 */
     deviceFlag?: number | undefined;
+    /** The id of the device, if the token is for only one. Default: the client's option, or a random id */
+    deviceId?: string | undefined;
     /** The calls that the backend serves, for `client.supports`. A backend must serve `sync`, which loads the chats. */
     calls?: readonly string[] | undefined;
 }

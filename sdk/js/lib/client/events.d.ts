@@ -15,6 +15,8 @@ export interface Events {
         reason: string;
         /** The reason why the client has stopped by itself: "logged_out", "user_changed", or the code of `error`. */
         code?: ErrorCode;
+        /** With the code "logged_out": the `reason_code` of the logout, by default 12. Its text is in `reason`. */
+        reasonCode?: number;
         /** The error of a rejected login that has stopped the client. Its `status` is 401 if the login has expired. */
         error?: Error & {
             status?: number | undefined;

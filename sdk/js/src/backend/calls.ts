@@ -53,7 +53,7 @@ export function createBackend(api: WukongApi, uid: string, options: BackendOptio
     if (call === "logout") {
       return endSessions(api, uid, options);
     }
-    return { ...(await createSession(api, uid, options)), calls: ["session", "logout", ...granted] };
+    return { ...(await createSession(api, uid, body.device_id, options)), calls: ["session", "logout", ...granted] };
   };
 }
 

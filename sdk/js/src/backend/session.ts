@@ -1,6 +1,7 @@
 /** The calls `session` and `logout`, which the back end answers itself. */
 import type { WukongApi } from "../api.js";
-import { ApiError, CallRefused } from "./errors.js";
+import type { TokenBody } from "../routes.js";
+import { ApiError, CallRefused, invalidRequest } from "./errors.js";
 import { BANNED } from "./route.js";
 import { SHARED, signToken } from "./tokens.js";
 
@@ -19,12 +20,15 @@ export interface SessionOptions {
   tokenAudience?: string | undefined;
 }
 
-/** Returns what a client needs for its next connection. */
-export async function createSession(api: WukongApi, uid: string, options: SessionOptions) {
+/** Returns what a client needs for its next connection. `deviceId` is the client's option, if it has set that. */
+export async function createSession(api: WukongApi, uid: string, deviceId: unknown, options: SessionOptions) {
+  if (deviceId !== undefined && (typeof deviceId !== "string" || !deviceId)) {
+    throw invalidRequest("device_id must be a string that is not empty");
+  }
   const { wsUrl, deviceFlag = WEB, deviceLevel = SHARED, tokenSecret, tokenAudience } = options;
   const token = tokenSecret
     ? await signToken(tokenSecret, uid, { deviceLevel, deviceFlag, audience: tokenAudience })
-    : await storeToken(api, uid, deviceFlag, deviceLevel);
+    : await storeToken(api, { uid, device_flag: deviceFlag, device_level: deviceLevel }, deviceId);
   const route = wsUrl ? undefined : await api.getRoute({ uid });
   return { uid, token, deviceFlag, url: wsUrl || route?.wss_addr || route?.ws_addr };
 }
@@ -35,10 +39,11 @@ export function endSessions(api: WukongApi, uid: string, { deviceFlag = WEB }: S
 }
 
 /** A token is random, so none comes back after a logout. Those of other tabs and processes stay valid. */
-async function storeToken(api: WukongApi, uid: string, deviceFlag: number, deviceLevel: number): Promise<string> {
+async function storeToken(api: WukongApi, owner: Omit<TokenBody, "token">, deviceId?: string): Promise<string> {
   const token = Buffer.from(crypto.getRandomValues(new Uint8Array(32))).toString("hex");
   try {
-    await api.userToken({ uid, token, device_flag: deviceFlag, device_level: deviceLevel, keep_earlier: 1 });
+    // A device that was logged out by its id could never log in again with a shared token.
+    await api.userToken({ ...owner, token, ...(deviceId ? { device_id: deviceId } : { keep_earlier: 1 }) });
   } catch (error) {
     const isBanned = error instanceof ApiError && error.reason === BANNED;
     throw isBanned ? new CallRefused(403, "banned", "the user is banned", BANNED) : error;

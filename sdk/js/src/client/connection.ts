@@ -2,7 +2,7 @@
 
 import { findUidProblem } from "../uid.js";
 import { errorCode } from "./error-code.js";
-import { BackendError, type ErrorDetails, hasStatus, REASONS, Refused, toError } from "./errors.js";
+import { BackendError, type ErrorDetails, hasStatus, NO_LOGOUT_REASON, REASONS, Refused, toError } from "./errors.js";
 import type { Events, State } from "./events.js";
 import { Installation } from "./installation.js";
 import { tryOptional } from "./platform/failures.js";
@@ -29,6 +29,8 @@ export interface Login {
   token?: string | undefined;
   /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: the client's option, or 1 */
   deviceFlag?: number | undefined;
+  /** The id of the device, if the token is for only one. Default: the client's option, or a random id */
+  deviceId?: string | undefined;
   /** The calls that the backend serves, for `client.supports`. A backend must serve `sync`, which loads the chats. */
   calls?: readonly string[] | undefined;
 }
@@ -107,7 +109,7 @@ export class Connection {
   #withdrawn = new Map<string, Request>();
   /** The beginning of a frame that comes in parts. */
   #unfinishedFrame = "";
-  #deviceId = createRandomId();
+  #randomDeviceId = createRandomId();
   #backoff = new Backoff();
   #retryTimer = new Timer();
   #loginTimer = new Timer();
@@ -160,11 +162,12 @@ export class Connection {
     }
   }
 
-  stop(reason: string, error?: Error, code = error && errorCode(error)): void {
+  stop(reason: string, error?: Error, code = error && errorCode(error), reasonCode?: number): void {
     this.#isPaused = false;
     this.#close();
     this.#failCalls();
-    this.#setState({ state: "stopped", reason, ...(code && { code }), ...(error && { error }) });
+    const details = { ...(code && { code }), ...(error && { error }), ...(reasonCode !== undefined && { reasonCode }) };
+    this.#setState({ state: "stopped", reason, ...details });
   }
 
   stopForOtherUser(): void {
@@ -301,7 +304,7 @@ export class Connection {
     }
   }
 
-  #open({ url, uid, token, deviceFlag = WEB }: Login): void {
+  #open({ url, uid, token, deviceFlag = WEB, deviceId = this.#randomDeviceId }: Login): void {
     const attempt = this.#attempt;
     const isCurrent = () => attempt === this.#attempt;
     if (typeof (token ?? "") !== "string") {
@@ -309,7 +312,7 @@ export class Connection {
     }
     this.#socket = this.#host.openSocket(this.#chooseUrl([url].flat()), {
       onOpen: () => {
-        const params = { version: 5, uid, token, deviceFlag, deviceId: this.#deviceId, clientTimestamp: Date.now() };
+        const params = { version: 5, uid, token, deviceFlag, deviceId, clientTimestamp: Date.now() };
         if (isCurrent()) {
           this.#loginSentAtMs = params.clientTimestamp;
           this.#watchdog.expectLoginStep();
@@ -463,13 +466,13 @@ export class Connection {
   }
 
   #onDisconnect({ reasonCode, reason }: { reasonCode: number; reason: string }): void {
-    if (reasonCode === KICKED) {
-      this.#handler.onDenied();
-    }
-    if (reasonCode === KICKED && reason !== BANNED) {
-      this.stop(reason || "logged out, or logged in elsewhere", undefined, "logged_out");
-    } else {
+    this.#handler.onDenied();
+    if (reasonCode === KICKED && reason === BANNED) {
       this.reconnect(reason);
+    } else {
+      // The server refuses the user's shared token for the id of a device that was logged out.
+      this.#randomDeviceId = createRandomId();
+      this.stop(reason || NO_LOGOUT_REASON, undefined, "logged_out", reasonCode);
     }
   }
 }

@@ -1,6 +1,9 @@
 /** The errors of the client. */
 import { type ClientErrorCode, errorCode, findReasonCode, withCode } from "./error-code.js";
 
+/** @internal The `reason` of the state after a logout without a text. */
+export const NO_LOGOUT_REASON = "logged out, or logged in elsewhere";
+
 /** Texts of the reason codes with which the server refuses a message. Add those of your own pre-send hook. */
 export const REASONS: Record<number, string> = {
   2: "the login was refused",

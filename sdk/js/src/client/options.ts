@@ -15,6 +15,8 @@ export interface Options<Chat> {
   token?: string | (() => string | null | Promise<string | null>) | undefined;
   /** The kind of device that the token is for: 0 phone, 1 web, 2 PC. Default: 1 */
   deviceFlag?: number | undefined;
+  /** The id of this device, for a token of its own. Two running clients must not share one. Default: a random id */
+  deviceId?: string | undefined;
   /** The URL below which your back end serves the calls of `createHandler`, or a function that makes them. */
   backend?: string | URL | Backend | undefined;
   /** The headers for requests to the URL in `backend`, such as Authorization. Cookies of the same origin are sent anyway. */

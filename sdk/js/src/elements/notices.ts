@@ -1,5 +1,6 @@
 /** The banners of an element: the state of the connection, and the outcome of the user's last action. */
 import { errorCode } from "../client/error-code.js";
+import { NO_LOGOUT_REASON } from "../client/errors.js";
 import type { Events } from "../wukong-client.js";
 import type { BaseContext } from "./base-context.js";
 import { drawIconButton } from "./controls.js";
@@ -21,6 +22,7 @@ export class Notices {
   #timer: ReturnType<typeof setTimeout> | undefined;
   /** It ignores the state "connecting", so that the banner does not flicker with each attempt. */
   #connection: TextName | undefined;
+  #logoutReason = "";
   #cleanups: (() => void)[];
 
   constructor(context: BaseContext) {
@@ -89,7 +91,7 @@ export class Notices {
       h(
         "div",
         { "aria-live": "polite" },
-        this.#connection && h("p.connection", {}, words.get(this.#connection)),
+        this.#connection && h("p.connection", {}, words.get(this.#connection, { reason: this.#logoutReason })),
         this.#confirmation && h("p.confirmation", {}, words.get(this.#confirmation)),
       ),
       this.#problem !== undefined &&
@@ -107,8 +109,11 @@ export class Notices {
     this.#context.redraw();
   };
 
-  #onState({ state, reason, error }: Events["state"]): void {
-    if (state === "stopped") {
+  #onState({ state, reason, code, error }: Events["state"]): void {
+    if (code === "logged_out") {
+      this.#logoutReason = reason;
+      this.#connection = reason === NO_LOGOUT_REASON ? "loggedOut" : "loggedOutBecause";
+    } else if (state === "stopped") {
       this.#connection = error?.status === 401 ? "error.not_logged_in" : "error.stopped";
     } else if (state === "waiting") {
       this.#connection = reason === "banned" ? "error.banned" : "offline";

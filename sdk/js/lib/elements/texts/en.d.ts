@@ -168,6 +168,8 @@ export declare const ENGLISH: {
     close: string;
     loading: string;
     offline: string;
+    loggedOut: string;
+    loggedOutBecause: string;
     "error.banned": string;
     "error.blocked": string;
     "error.channel_banned": string;

@@ -185,6 +185,8 @@ export const ENGLISH = {
   close: "Close",
   loading: "Loading…",
   offline: "Offline, reconnecting…",
+  loggedOut: "You were logged out.",
+  loggedOutBecause: "You were logged out: {reason}",
 
   // Errors, by their code
   "error.banned": "A ban is in force.",

@@ -187,6 +187,8 @@ export const CHINESE: Record<TextName, string> = {
   close: "关闭",
   loading: "加载中…",
   offline: "连接断开，正在重连…",
+  loggedOut: "你已被退出登录。",
+  loggedOutBecause: "你已被退出登录：{reason}",
 
   // Errors, by their code
   "error.banned": "已被封禁。",
