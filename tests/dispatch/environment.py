@@ -39,6 +39,7 @@ class FakeGateway:
         self.login_answers: dict[int, int] = {}
         self.call_answers: dict[str, Any] = {}
         self.disconnected: list[int] = []
+        self.ended: dict[int, tuple[int, str]] = {}
         self.backlog = 0
         self.waiting: list[Callable[[], None]] = []
 
@@ -68,7 +69,8 @@ class FakeGateway:
     def answer_login(self, session: int, reason: int, installation_id: str, *, follows_v3: bool) -> None:
         self.login_answers[session] = reason
 
-    def end_session(self, session: int, *, reason: int, text: str, close_after_ms: int) -> None: ...
+    def end_session(self, session: int, *, reason: int, text: str, close_after_ms: int) -> None:
+        self.ended[session] = reason, text
 
     def disconnect(self, session: int) -> None:
         self.disconnected.append(session)
@@ -125,10 +127,11 @@ class SessionStack(Stack):
     def run_effects(self, effects: list[Effect]) -> None:
         self.dispatcher.run(effects)
 
-    async def log_in(self, uid: str, token: str = "") -> int:
+    async def log_in(self, uid: str, token: str = "", device_id: str = "", device_flag: int = 0) -> int:
         """Log in and return the number of the session. Raises LoginRefused."""
         number = next(self._numbers)
-        self.sessions.connect(number, Login(uid, 0, f"device-{number}", token, 5, False, ("127.0.0.1", 1)))
+        device_id = device_id or f"device-{number}"
+        self.sessions.connect(number, Login(uid, device_flag, device_id, token, 5, False, ("127.0.0.1", 1)))
         while number not in self.gateway.login_answers:
             await asyncio.sleep(0)
         if self.gateway.login_answers[number] != SUCCESS:

@@ -106,6 +106,26 @@ async def test_a_logout_and_its_repetition_wait_for_the_process_with_the_session
         await device.until(lambda device=device: device.kicked is not None or not device.is_open)
 
 
+@pytest.mark.parametrize("process", ["worker", "core"])
+@pytest.mark.parametrize("field", ["device_id", "session_id"])
+async def test_the_logout_of_one_device_and_its_repetition_wait_too(
+    nodes: ClusterProcesses, own_clients: Clients, process: str, field: str
+) -> None:
+    await asyncio.to_thread(nodes.wait_healthy)
+    phone = await own_clients.connect(unique("ann"), to=nodes[1])
+    (entry,) = await confirm(nodes[3], "/user/onlinestatus", [phone.uid])
+    body = {"uid": phone.uid, field: entry[field]}
+    with paused(nodes[1].process(process)):
+        requests = [asyncio.create_task(confirm(nodes[2], "/user/device_quit", body))]
+        while await confirm(nodes[3], "/user/onlinestatus", [phone.uid]):
+            await asyncio.sleep(0.05)
+        requests.append(asyncio.create_task(confirm(nodes[3], "/user/device_quit", body)))
+        done, _ = await asyncio.wait(requests, timeout=QUIET_S)
+        assert not done
+    await asyncio.gather(*requests)
+    await phone.until(lambda: phone.kicked is not None)
+
+
 @pytest.mark.cluster
 async def test_a_node_that_has_expired_stores_nothing_of_a_device_that_was_logged_out(
     tmp_path: Path, own_clients: Clients
