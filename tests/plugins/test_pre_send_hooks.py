@@ -12,7 +12,7 @@ import pytest
 
 from tests.plugins.environment import PluginEnvironment
 from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
-from tests.pre_send_hooks.fake_hooks import make_request
+from tests.pre_send_hooks.fake_hooks import FakeHookClient, make_request
 from tests.support.waiting import until
 from wukong.api.monitoring.pre_send_hook_log import find_absent_plugins
 from wukong.channel.commands import PutPlugin
@@ -20,7 +20,7 @@ from wukong.config.pre_send_hooks import PreSendHookConfig
 from wukong.plugins import connections, pre_send_hooks, programs, service
 from wukong.plugins.connections import PluginConnection
 from wukong.plugins.pre_send_hooks import PluginHooks
-from wukong.pre_send_hooks.hook import HookConfig
+from wukong.pre_send_hooks.hook import HookConfig, PreSendHook
 from wukong.pre_send_hooks.messages import HookFailed
 from wukong.pre_send_hooks.pipeline import Decision, PreSendHooks
 from wukong.util.clock import SystemClock
@@ -29,10 +29,10 @@ pytestmark = pytest.mark.slow
 
 
 class HookEnvironment(PluginEnvironment):
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, as_v3: bool) -> None:
         super().__init__(folder)
         self.chain = PreSendHooks(SystemClock())
-        self.plugin_hooks = PluginHooks(self.chain, self.plugins, SystemClock(), timeout_ms=1_000)
+        self.plugin_hooks = PluginHooks(self.chain, self.plugins, SystemClock(), timeout_ms=1_000, as_v3=as_v3)
 
     async def ask(self, payload: bytes) -> Decision:
         return await self.chain.run(make_request(payload, session=7))
@@ -63,9 +63,11 @@ class HookEnvironment(PluginEnvironment):
 
 
 @pytest.fixture
-async def env(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[HookEnvironment]:
+async def env(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> AsyncIterator[HookEnvironment]:
     monkeypatch.setattr(service, "POLL_INTERVAL_S", 0.05)
-    env = HookEnvironment(tmp_path / "plugins")
+    env = HookEnvironment(tmp_path / "plugins", as_v3=getattr(request, "param", "") == "v3")
     await env.stack.start()
     await env.start()
     yield env
@@ -86,6 +88,20 @@ async def test_only_plugins_with_the_method_send_are_hooks_sorted_by_priority(en
     install_fake_plugin(env.folder, "first", priority=1)
     await until(lambda: len(env.plugins.running) == 3)
     assert env.names == ["first", "last"]
+
+
+@pytest.mark.parametrize("env", ["v3"], indirect=True)
+async def test_as_in_v3_plugins_check_the_api_before_other_hooks_and_the_highest_priority_decides(
+    env: HookEnvironment,
+) -> None:
+    env.chain.configure({"url": HookConfig(0, 1_000, False, frozenset(), includes_api=True)})
+    env.chain.add(PreSendHook("url", FakeHookClient(), SystemClock()))
+    install_fake_plugin(env.folder, "low", priority=-1)
+    install_fake_plugin(env.folder, "high", priority=5)
+    await until(lambda: len(env.plugins.running) == 2 and env.plugins.running["high"].is_ready.is_set())
+    assert env.names == ["high", "low", "url"]
+    assert (await env.chain.run(make_request(b"bad", session=0))).reason == 13
+    assert [record.hook for record in env.chain.records] == ["high"]
 
 
 async def test_a_message_is_not_stored_if_the_plugin_fails(env: HookEnvironment) -> None:

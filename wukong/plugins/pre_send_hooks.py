@@ -25,12 +25,15 @@ RECONNECT_TIMEOUT_S: Final = 10.0
 """How long the hook of a disconnected plugin stays, unless it is required. Then messages are stored without it."""
 _CALL_TIMEOUT_S: Final = 60.0
 """The longest timeout that can be configured for a hook. The hook's own timeout ends the call earlier."""
+_BEFORE_CONFIGURED: Final = -(1 << 32)
+"""Added to a plugin's priority, which has 32 bits, it places the plugin before the hooks of `wukong.beforeSend`."""
 
 
 class PluginHookClient:
     """Calls one plugin's method Send as a pre-send hook, for each message before it is stored."""
 
-    def __init__(self, plugins: Plugins, plugin: str) -> None:
+    def __init__(self, plugins: Plugins, plugin: str, *, as_v3: bool) -> None:
+        self._as_v3 = as_v3
         self._plugins = plugins
         self._plugin = plugin
 
@@ -38,7 +41,7 @@ class PluginHookClient:
         """Have the plugin check a message. Raises HookFailed."""
         packet = SendPacket(
             request.from_uid,
-            request.channel_id,
+            request.channel.id if self._as_v3 else request.channel_id,
             request.channel_type,
             request.payload,
             request.reason or SUCCESS,
@@ -57,7 +60,11 @@ class PluginHookClient:
 class PluginHooks:
     """Keeps one pre-send hook for each connected or required plugin that has the method Send."""
 
-    def __init__(self, hooks: PreSendHooks, plugins: Plugins, clock: Clock, timeout_ms: int) -> None:
+    def __init__(
+        self, hooks: PreSendHooks, plugins: Plugins, clock: Clock, timeout_ms: int, *, as_v3: bool = False
+    ) -> None:
+        """as_v3: plugins also check messages of the API, their order is reversed, and a refusal is final."""
+        self._as_v3 = as_v3
         self._hooks = hooks
         self._plugins = plugins
         self._clock = clock
@@ -126,13 +133,14 @@ class PluginHooks:
         if (hook := self._by_plugin.get(info.no)) is None:
             hook = self._by_plugin[info.no] = PreSendHook(
                 info.no,
-                PluginHookClient(self._plugins, info.no),
+                PluginHookClient(self._plugins, info.no, as_v3=self._as_v3),
                 self._clock,
                 timeout_ms=self._timeout_ms,
                 refuses_on_failure=True,
-                can_lift_refusals=True,
+                includes_api=self._as_v3,
+                can_lift_refusals=not self._as_v3,
             )
-        hook.priority = info.priority
+        hook.priority = _BEFORE_CONFIGURED - info.priority if self._as_v3 else info.priority
         self._hooks.add(hook)
         return hook
 

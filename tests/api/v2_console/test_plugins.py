@@ -16,6 +16,8 @@ from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.plugins.admin import PluginAdmin
 from wukong.api.plugins.calls import PluginCalls
 from wukong.channel.commands import PutChannel
+from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.rows import Settings
 from wukong.plugins import service
 
 UNKNOWN = {"msg": "plugin not found", "status": 404}
@@ -49,11 +51,13 @@ class Served(PluginEnvironment):
 
 
 @pytest.fixture
-async def env(starts_server: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Served]:
-    """With a plugin that runs."""
+async def env(
+    starts_server: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> AsyncIterator[Served]:
+    """With a plugin that runs. A parameter gives the settings of the cluster."""
     monkeypatch.setattr(service, "POLL_INTERVAL_S", 0.05)
     env = Served(tmp_path / "plugins")
-    await env.stack.start()
+    await env.stack.start(*getattr(request, "param", ()))
     await env.stack.execute(LUNCH.id, PutChannel(LUNCH, None, ["alice"]))
     nothing: Any = None
     PluginCalls(env.stack.use_cases, env.stack.node, nothing, PluginAdmin(env.plugins, NodeRpc(NODE_ID)))
@@ -133,6 +137,20 @@ async def test_a_plugin_sends_and_reads_messages(env: Served) -> None:
         await plugin_call(env, "/message/send", **TO_LUNCH) == "1 the payload of the plugin's message must not be empty"
     )
     assert await plugin_call(env, "/nowhere") == "2 /nowhere: this server does not support this plugin call"
+
+
+@pytest.mark.parametrize("env", [(Settings(format=NEWEST_FORMAT, api_version=3),)], indirect=True)
+async def test_with_api_version_3_a_plugin_sends_only_what_the_user_may(env: Served) -> None:
+    async def send(path: str = "/message/send", **fields: object) -> str:
+        return await plugin_call(env, path, **{**TO_LUNCH, "from_uid": "alice", "payload": "hi", **fields})
+
+    assert (await send()).startswith("0 Sent(")
+    assert (await send(channel_id="bob@alice", channel_type=1)).startswith("0 Sent(")
+    assert await send(from_uid="stranger") == "1 message send rejected: reason=3"
+    await env.api.post("/user/send_ban", {"uid": "alice", "send_ban": 1})
+    assert await send() == await send(channel_id="bob", channel_type=1) == "1 message send rejected: reason=25"
+    assert (await send("/stream/open")).endswith("(reason 25)")
+    assert len(env.stack.messages(LUNCH)) == 1
 
 
 @pytest.mark.parametrize(
