@@ -61,7 +61,7 @@ def test_the_file_is_refused_with_a_wk_yaml_that_loads_and_shows_no_secret() -> 
 
 
 def test_a_part_of_a_file_is_recognized_too() -> None:
-    advice, *lines = errors_of("[webhook]\nhttp_addr = 'http://user:secret-of-hook@host'", name="v3.toml")
+    advice, *lines = errors_of("[webhook]\nhttp_addr = 'http://user:secret-of-hook@host'", name="v3.toml.example")
     assert "WuKongIM v3" in advice and "secret-of" not in "".join(lines)
     assert load("\n".join(lines), BARE)[0].http_addr.is_loopback
 

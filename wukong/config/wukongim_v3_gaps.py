@@ -39,7 +39,7 @@ def find_obstacles(values: Values) -> Iterator[tuple[str, str]]:
         )
     for key, (name, remedy) in FIXED_NAMES.items():
         if str(values.get(key, name)).strip() != name:
-            yield key, f"is always {name} on this server; {remedy}, then remove this setting"
+            yield key, f"this server always uses {name}; {remedy}, then remove this setting"
     if (
         "webhook.http_addr" in values
         and duration_ms(values, "webhook.request_timeout") > WEBHOOK_RESPONSE_TIMEOUT_S * SECOND_MS

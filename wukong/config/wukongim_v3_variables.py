@@ -75,15 +75,13 @@ def find_v3_slips(variables: list[Setting], settings: Mapping[str, Setting], con
     problems = list(find_obstacles(values))
     if (max_age_ms := duration_ms(values, MAX_AGE)) and not config.wukong.retention_max_age_ms:
         remedy = f"set wukong.retentionMaxAge or WK_WUKONG_RETENTIONMAXAGE to {format_duration(max_age_ms)} instead"
-        problems.append((MAX_AGE, f"messages would be kept forever; {remedy}"))
+        problems.append((MAX_AGE, f"this server does not read it, so messages would be kept forever; {remedy}"))
     secret = str(values.get(f"{HOOK}.secret", "")).strip()
     hook_secrets = [hook.v3_secret or config.webhook.v3_secret for hook in config.wukong.pre_send_hooks if hook.url]
     if secret and hook_secrets and secret not in hook_secrets:
-        problems.append(
-            (f"{HOOK}.secret", f"the hook's requests would lack this signature; {_advice(f'{HOOK}.secret')}")
-        )
+        problems.append((f"{HOOK}.secret", f"this server does not sign with it; {_advice(f'{HOOK}.secret')}"))
     for key, text in problems:
-        yield Slip(OUR_KEYS.get(key, key), f"{by_key[key]}: is a setting {_NOT_READ}: {text}", generation=3)
+        yield Slip(OUR_KEYS.get(key, key), f"{by_key[key]}: is a setting of WuKongIM v3, but {text}", generation=3)
     # The gap that a converted file has for the secret.
     if (gap := settings.get("webhook.secret")) is not None and gap.is_empty and (config.webhook.on or hook_secrets):
         yield Slip("webhook.secret", f"{gap}: {EMPTY_SECRET}", generation=3)

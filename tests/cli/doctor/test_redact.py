@@ -1,6 +1,7 @@
 import pytest
 
-from wukong.cli.doctor.redact import Redactor, environment_secrets
+from wukong.cli.doctor.redact import Redactor, config_secrets, environment_secrets
+from wukong.config import load_config
 
 
 def test_environment_secrets() -> None:
@@ -16,6 +17,11 @@ def test_environment_secrets() -> None:
     )
     assert {"a1", "b2", "c3", "d4", "e5"} <= found
     assert "/h" not in found
+
+
+def test_the_secret_of_a_hook_is_a_secret_of_the_configuration() -> None:
+    config, _ = load_config(None, {"WK_WUKONG_BEFORESEND": "[{url: 'http://host', secret: abc}]"}, local_defaults=True)
+    assert "abc" in config_secrets(config)
 
 
 def test_known_secrets_are_replaced_in_all_encodings() -> None:

@@ -11,6 +11,7 @@ from typing import Final
 from wukong.cli.backup.restic import Repository, Snapshot
 from wukong.cli.common.output import warn
 from wukong.config import load_config
+from wukong.config.sources import is_toml
 from wukong.errors import ConfigError, WukongError
 from wukong.util import paths
 
@@ -28,7 +29,7 @@ OVERRIDE_FOLDERS: Final = tuple(
 
 def name_config(file: Path) -> str:
     """Return the name under which a configuration is saved and restored. Its suffix determines the format."""
-    return TOML_CONFIG if file.suffix.lower() == ".toml" else YAML_CONFIG
+    return TOML_CONFIG if is_toml(file) else YAML_CONFIG
 
 
 def save_settings(repository: Repository, config_file: Path, root: Path = Path("/")) -> None:

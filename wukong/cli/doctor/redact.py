@@ -61,7 +61,7 @@ def _secrets_in(value: object) -> set[str]:
     if isinstance(value, Account):
         return {value.password}
     if isinstance(value, PreSendHookConfig):
-        return _secrets_in(value.url)
+        return _secrets_in(value.url) | ({value.v3_secret} - {""})
     if isinstance(value, tuple):
         return set().union(*map(_secrets_in, value))
     text = str(value)
