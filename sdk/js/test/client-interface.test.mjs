@@ -130,14 +130,18 @@ timedTest("hints and streams become events with exact ids, and other data is dro
   for (const type of ["message_read", "chat_changed"]) {
     await pushEvent(type, '{"channel_id":"team","channel_type":2}');
   }
-  for (const data of ["text", "null", '{"message_id":9007199254740993,"type":"own","payload":{"message_id":1}}']) {
+  const deltas = ["9007199254740993", '"9007199254740993"'].map(
+    (id) => `{"message_id":${id},"type":"own","payload":{"message_id":1}}`,
+  );
+  for (const data of ["text", "null", ...deltas]) {
     await pushEvent("stream.delta", data);
   }
   assert.deepEqual(
     [hints, changes],
     [[{ enabled: false }], [{ channelId: "team", channelType: 2, type: "message_read" }]],
   );
-  assert.deepEqual(streams, [{ type: "stream.delta", message_id: "9007199254740993", payload: { message_id: 1 } }]);
+  const exact = { type: "stream.delta", message_id: "9007199254740993", payload: { message_id: 1 } };
+  assert.deepEqual(streams, [exact, exact]);
 });
 
 timedTest("a client without chats may resume as another user", async () => {
