@@ -17,6 +17,7 @@ def test_no_refused_events(on_node: RunWukong) -> None:
             "user.block": 0,
             "msg.report": 0,
             "msg.unread": 0,
+            "user.session.status": 0,
         },
     }
     assert on_node("webhook", "repeat", "--all").stdout == "0 events queued again\n"

@@ -134,6 +134,7 @@ def test_an_entry_omits_secrets_and_shortens_long_values() -> None:
         "api_url",
         "config",
         "cursor",
+        "reason",
         "events",
         "file",
         "batches",

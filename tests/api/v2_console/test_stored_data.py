@@ -31,6 +31,7 @@ TIMES = {"created_at", "updated_at", "created_at_format", "updated_at_format"}
 USER_FIELDS = {"id", "uid", "device_count", "online_device_count", "conn_count", "slot"} | COUNTERS | TIMES
 DEVICE_FIELDS = {
     *("id", "uid", "token", "device_flag", "device_flag_format", "device_level", "device_level_format", "conn_count"),
+    "device_id",
     *(COUNTERS | TIMES),
 }
 CHAT_FIELDS = {
