@@ -71,6 +71,7 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
     parser.add_argument("--socket", required=True)
     parser.add_argument("--sandbox", required=True)
     options = parser.parse_args()
+    Path(options.sandbox, "given").touch()
     record_file = open(f"{no}.told", "a", buffering=1)  # noqa: SIM115 - until the process ends
     record = lambda *words: record_file.write(" ".join(map(str, words)) + "\n")  # noqa: E731
 

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.slow
 
 class HookEnvironment(PluginEnvironment):
     def __init__(self, folder: Path, *, as_v3: bool) -> None:
-        super().__init__(folder)
+        super().__init__(folder, as_v3=as_v3)
         self.chain = PreSendHooks(SystemClock())
         self.plugin_hooks = PluginHooks(self.chain, self.plugins, SystemClock(), timeout_ms=1_000, as_v3=as_v3)
 
@@ -102,6 +102,13 @@ async def test_as_in_v3_plugins_check_the_api_before_other_hooks_and_the_highest
     assert env.names == ["high", "low", "url"]
     assert (await env.chain.run(make_request(b"bad", session=0))).reason == 13
     assert [record.hook for record in env.chain.records] == ["high"]
+
+
+@pytest.mark.parametrize(("env", "sandbox"), [("v2", "plugindata"), ("v3", "plugindata/words")], indirect=["env"])
+async def test_only_in_v3_each_program_is_started_with_a_sandbox_of_its_own(env: HookEnvironment, sandbox: str) -> None:
+    install_fake_plugin(env.folder, file="words")
+    await until(lambda: env.names)
+    assert (env.folder / sandbox / "given").exists()
 
 
 async def test_a_message_is_not_stored_if_the_plugin_fails(env: HookEnvironment) -> None:

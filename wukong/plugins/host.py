@@ -44,12 +44,12 @@ class PluginOwner(ProgramOwner, Protocol):
 class PluginHost:
     """Runs the programs in the plugins' directory and connects them with the node."""
 
-    def __init__(self, directory: Path, owner: PluginOwner) -> None:
+    def __init__(self, directory: Path, owner: PluginOwner, *, as_v3: bool = False) -> None:
         self._directory = directory
         self._owner = owner
         # Plugins that have started, by name.
         self._plugins: dict[str, PluginConnection] = {}
-        self._programs = PluginPrograms(directory, owner, self._request_stop)
+        self._programs = PluginPrograms(directory, owner, self._request_stop, as_v3=as_v3)
         self._tasks = TaskSet()
         self._stopping: asyncio.Task[None] | None = None
 
