@@ -150,6 +150,8 @@ async def test_with_api_version_3_a_plugin_sends_only_what_the_user_may(env: Ser
     await env.api.post("/user/send_ban", {"uid": "alice", "send_ban": 1})
     assert await send() == await send(channel_id="bob", channel_type=1) == "1 message send rejected: reason=25"
     assert (await send("/stream/open")).endswith("(reason 25)")
+    await env.api.post("/user/send_ban", {"uid": "____system", "send_ban": 1})
+    assert await send(from_uid="") == "1 message send rejected: reason=25"
     assert len(env.stack.messages(LUNCH)) == 1
 
 
