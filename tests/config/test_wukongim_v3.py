@@ -194,7 +194,6 @@ OBSTACLES = [
     ("delivery.enable", "false"),
     ("message.system_uid", "notices"),
     ("message.cmd_channel_suffix", "_cmd"),
-    ("message.system_device_id", "server"),
     ("webhook.request_timeout", "30s"),
     ("webhook.focus_events", '["agent.loop_limit"]'),
     ("gateway.listeners", '[{"network": "tcp", "address": ":1883", "protocol": "mqtt"}]'),

@@ -66,6 +66,16 @@ async def test_a_live_notice_names_the_system_account_but_the_python_client_show
         server.kill()
 
 
+async def test_only_the_configured_system_device_sends_to_a_group_of_others(tmp_path: Path) -> None:
+    server = ServerProcess(tmp_path, merged(VERSION_3, {"wukong": {"systemDeviceId": "backend"}}))
+    with started(server):
+        async with open_api(server.http_url) as api:
+            await api.create("g", ["a"])
+            message = {"channel_id": "g", "channel_type": 2, "from_uid": "z", "payload": "e30="}
+            for device_id, reason in {"backend": 1, "____device": 3, "": 3}.items():
+                assert (await api.post("/message/send", message | {"device_id": device_id}))["reason"] == reason
+
+
 async def test_the_setting_applies_at_once_to_data_that_is_older_than_it(tmp_path: Path) -> None:
     server = copied_server(tmp_path, "0.4")
     server.settings = merged(server.settings, VERSION_3)

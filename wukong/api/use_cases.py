@@ -36,6 +36,7 @@ from wukong.api.users.reports import Reports
 from wukong.api.users.revocations import Revocations
 from wukong.api.users.users import Users
 from wukong.config.keys import FilesConfig
+from wukong.constants import SYSTEM_DEVICE_ID
 from wukong.dispatch.latency_probes import LatencyProbes
 from wukong.dispatch.login_history import LoginHistory
 from wukong.files.store import FileStore
@@ -61,6 +62,7 @@ class UseCases:
         conversation_max_count: int = 1_000,
         payload_limit_bytes: int = MAX_PAYLOAD_BYTES,
         retention_max_age_ms: int = 0,
+        system_device_id: str = SYSTEM_DEVICE_ID,
         sends_app_commands: bool = False,
         is_command_sync_on: bool = True,
         requires_tokens: bool = False,
@@ -82,7 +84,12 @@ class UseCases:
         self.channels = Channels(self.slots)
         self.files = Files(self.slots, files_config, file_store)
         self.messages = Messages(
-            self.slots, probes, files=self.files, payload_limit_bytes=payload_limit_bytes, pre_send_hooks=pre_send_hooks
+            self.slots,
+            probes,
+            files=self.files,
+            payload_limit_bytes=payload_limit_bytes,
+            pre_send_hooks=pre_send_hooks,
+            system_device_id=system_device_id,
         )
         app_commands = AppCommands(self.slots, is_enabled=sends_app_commands)
         self.events = Events(self.slots)

@@ -10,6 +10,7 @@ from wukong.config import values
 from wukong.config.pre_send_hooks import PreSendHookConfig, hook_list
 from wukong.config.sections import declare_key, declare_section
 from wukong.config.values import Address, Network
+from wukong.constants import SYSTEM_DEVICE_ID
 from wukong.limits import DAY_MS, GIB, HOUR_MS, KIB, MIB, MINUTE_MS, SECOND_MS
 
 
@@ -173,6 +174,9 @@ class WukongConfig:
     api_version: int = declare_key("apiVersion", values.number(2, 3), 2)
     """WuKongIM API version to follow. With 3, endpoints and webhooks behave as in [WuKongIM
     v3](compatibility.md#backends-for-wukongim-v3) wherever v3 conflicts with v2.2.5."""
+    system_device_id: str = declare_key("systemDeviceId", values.text, SYSTEM_DEVICE_ID)
+    """With `wukong.apiVersion: 3`, the `device_id` with which `/message/send` skips the checks of the sender's
+    membership, the denylist and the allowlist. It gives clients no rights."""
     app_commands: bool = declare_key("appCommands", values.strict_bool, False)
     """Send the [command messages that older apps expect](editing.md#which-apps-show-changes) when a message is edited
     or recalled, or a chat is [marked as read](devices.md)."""

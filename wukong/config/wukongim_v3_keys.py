@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from wukong.config.keys import environment_name
-from wukong.constants import CMD_SUFFIX, SYSTEM_DEVICE_ID, SYSTEM_UID
+from wukong.constants import CMD_SUFFIX, SYSTEM_UID
 
 HOOK: Final = "webhook.before_send"
 MAX_AGE: Final = "channel.message_retention_max_age"
@@ -21,6 +21,7 @@ RENAMED: Final = {
     "cluster.advertise_addr": "cluster.serverAddr",
     "manager.listen_addr": "manager.addr",
     "manager.jwt_issuer": "jwt.issuer",
+    "message.system_device_id": "wukong.systemDeviceId",
     "webhook.http_addr": "webhook.httpAddr",
     "webhook.msg_notify_batch_max_items": "webhook.msgNotifyEventCountPerPush",
     MAX_AGE: "wukong.retentionMaxAge",
@@ -60,7 +61,6 @@ OUR_KEYS: Final = RENAMED | TIMEOUTS | SECRETS | _CONVERTED
 FIXED_NAMES: Final = {
     "message.system_uid": (SYSTEM_UID, "register your account with /user/systemuids_add, and specify it as from_uid"),
     "message.cmd_channel_suffix": (CMD_SUFFIX, "change your backends and apps to use this suffix"),
-    "message.system_device_id": (SYSTEM_DEVICE_ID, "change your backends to send with this device id"),
 }
 # wukongim_v3_gaps.py refuses or explains some values of these. The others are without consequence.
 _CHECKED: Final = """

@@ -6,15 +6,15 @@ from wukong.channel import permissions
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
-from wukong.constants import AGENT, CUSTOMER_SERVICE, GROUP, INFO, PERSON, SYSTEM_DEVICE_ID, VISITORS
+from wukong.constants import AGENT, CUSTOMER_SERVICE, GROUP, INFO, PERSON, VISITORS
 
 # In other types, v3 lets every user send who is not muted.
 _TYPES_WITH_CHECKS: Final = (PERSON, GROUP, CUSTOMER_SERVICE, INFO, VISITORS, AGENT)
 
 
-def is_trusted(channel_type: int, device_id: str) -> bool:
-    """Whether the sender need not be a member of the channel or pass its lists."""
-    return device_id == SYSTEM_DEVICE_ID or channel_type not in _TYPES_WITH_CHECKS
+def is_trusted(channel_type: int) -> bool:
+    """Whether the sender need not be a member of a channel of this type or pass its lists."""
+    return channel_type not in _TYPES_WITH_CHECKS
 
 
 def refusal_before_log(state: State, channel: ChannelId, sender: str, now_ms: int) -> int:
