@@ -67,3 +67,17 @@ def test_waiting_events_cursors_and_dead_letters_survive_the_switch_from_format_
     assert slot.do(ReleaseDeadLetters(kind, [refused], retry=True)).count == 1
     assert pending_ids(slot.state, kind, limit=9) == [waiting, slot.state.slot_row.webhooks.last]
     assert all(len(pending_ids(slot.state, each, limit=9)) == 2 for each in KINDS_OF_FORMAT_15)
+
+
+def test_a_retried_session_event_keeps_its_content_and_time() -> None:
+    slot = Slot(webhook_on=True, webhook_events=["user.session.status"])
+    slot.do(OpenSession("ann", 7, 0, "d" * 30_000, b""))
+    (refused,) = webhooks.pending_records(slot.state, webhooks.SESSION, limit=9)
+    slot.do(AddDeadLetter(webhooks.SESSION, refused.id, 5, "status 400", 1 << 20))
+    slot.do(AdvanceWebhooks(webhooks.SESSION, refused.id))
+    (letter,) = list_dead_letters(slot.state, kind=webhooks.SESSION, limit=9)
+    assert letter.record.entries == ["ann-0-1-7-1-1"]
+    slot.now_ms += 1_000
+    slot.do(ReleaseDeadLetters(webhooks.SESSION, [refused.id], retry=True))
+    (retried,) = webhooks.pending_records(slot.state, webhooks.SESSION, limit=9)
+    assert retried.sessions == refused.sessions and len(retried.sessions[0].device_id) == 256
