@@ -10,7 +10,7 @@ from wukong.api.http.route import HINT_HEADER
 from wukong.api.users import device_logouts
 from wukong.channel.commands import ForgetUser, ImportToken, QuitDevices, SetFileAccess, SetToken
 from wukong.channel.schema.formats import DEVICE_TOKENS_FORMAT
-from wukong.channel.users.presence import hash_token
+from wukong.channel.users.presence import has_token, hash_token
 from wukong.channel.users.tokens import DEVICES_BYTES, token_key
 from wukong.dispatch.gateway import SESSION_NUMBER_STEP, first_session_number
 from wukong.limits import DEVICE_TOKENS_COUNT, LOGGED_OUT_DEVICES_COUNT, MAX_DEVICE_ID_BYTES, MAX_NODE_ID
@@ -166,6 +166,18 @@ async def test_whatever_ends_the_shared_token_ends_those_of_devices(site: Site, 
     await change(site, path)
     assert await accepted(site, "phone", "p") == []
     assert not any(b"phone" in row or b"tablet" in row for _, row in site.stack.node.state_of("ann").scan(b"t", b"u"))
+
+
+async def test_a_logout_does_not_make_a_user_count_as_having_a_token(site: Site) -> None:
+    await log_out(site, device_id="phone", device_flag=0)
+    assert not has_token(site.stack.node.state_of("ann"), "ann")
+    await set_token(site, "p", "phone")
+    assert has_token(site.stack.node.state_of("ann"), "ann")
+
+
+@pytest.mark.parametrize("site", [{"api_version": 3}], indirect=True)
+async def test_version_3_refuses_a_flag_that_no_device_can_have(site: Site) -> None:
+    await site.refused("/user/device_quit", {"uid": "ann", "device_flag": 256})
 
 
 async def test_an_imported_shared_token_keeps_the_devices(site: Site) -> None:

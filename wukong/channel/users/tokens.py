@@ -57,6 +57,10 @@ class FlagRow(ImportedTokenRow, array_like=True, gc=False):
     devices: dict[str, DeviceToken] = {}
     """By device id, oldest first. These devices cannot use the shared token. Format 16."""
 
+    @property
+    def has_valid_token(self) -> bool:
+        return bool(self.token_hash) or any(own.token_hash for own in self.devices.values())
+
     def valid_earlier(self, now_ms: int) -> list[tuple[bytes, int]]:
         return [(token_hash, end_ms) for token_hash, end_ms in self.earlier if now_ms < end_ms]
 
