@@ -1,7 +1,6 @@
 """`wukong import --export` succeeds only if it has lost nothing, and its dry run announces what will differ."""
 
 from collections.abc import Callable
-from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 from typing import Any
 
@@ -88,83 +87,60 @@ async def test_messages_whose_text_the_history_omits_are_kept_and_counted(target
     assert in_lunch_by_cause == {"newest_message": 1, "unreadable": 1, "broken_stream": 1}
 
 
-class Cluster:
-    """A v3 before beta.10 with one chat, `lunch`. Its history omits the newest message, and its lists have it."""
-
-    def __init__(self) -> None:
-        self.rows = sample_rows()
-        for kind in ("message.channels", MESSAGES):
-            self.rows[kind] = [each for each in self.rows[kind] if each["channel_key"] == "2:lunch"]
-        for kind in ("floors", MEMBERSHIPS):
-            self.rows[kind] = [each for each in self.rows[kind] if each.get("channel_id") == "lunch"]
-        self.rows["meta.user_cmd_channel_memberships"] = self.rows["meta.person_directory_tasks"] = []
-        self.messages = lunch_of(self.rows)
-
-    def serving(self) -> AbstractAsyncContextManager[str]:
-        def lists(uid: str) -> list[Any]:
-            return [listed(self.messages[-1])] if uid == "alice" else []
-
-        return serving_history(in_lunch(lambda: self.messages[:-1]), lists)
-
-    def send(self, body: Any) -> Any:
-        """Store the message of a request to /message/send, and return its row in a later export."""
-        assert LUNCH.items() <= body.items()
-        fields = {"from_uid": body["from_uid"], "client_msg_no": body["client_msg_no"], "payload_b64": body["payload"]}
-        self.messages.append(self.rows[MESSAGES][-1] | fields | {"message_seq": 6, "message_id": 6})
-        return self.messages[-1]
+def only_lunch() -> Rows:
+    rows = sample_rows()
+    for kind in ("message.channels", MESSAGES):
+        rows[kind] = [each for each in rows[kind] if each["channel_key"] == "2:lunch"]
+    for kind in ("floors", MEMBERSHIPS):
+        rows[kind] = [each for each in rows[kind] if each.get("channel_id") == "lunch"]
+    return rows | {"meta.user_cmd_channel_memberships": []}
 
 
-@pytest.mark.parametrize("exports_again", [False, True])
-async def test_a_chat_whose_newest_message_v3_omits_is_named_and_its_remedy_brings_the_text(
-    target: Target, tmp_path: Path, exports_again: bool
+async def test_an_import_that_loses_nothing_succeeds_and_says_what_to_do_about_tokens_per_device(
+    target: Target, tmp_path: Path
 ) -> None:
-    v3 = Cluster()
-    async with v3.serving() as url:
-        options = *write_export(tmp_path / "export", v3.rows), "--from", url
-        result = await target.run(*options, "--dry-run")
-        text = " ".join(result.stdout.split())
-        assert result.exit_code == 1 and "All checks passed" not in text
-        assert "group lunch: 1, by a sender who has streamed" in text and "after one more message" in text
-        [doubt] = (await target.report(*options, "--dry-run"))["doubts"]
-        extra = v3.send(doubt["chats"][0]["extra_message"])
-        if exports_again:
-            v3.rows[MESSAGES].append(extra)
-            options = *write_export(tmp_path / "again", v3.rows), "--from", url
-        assert "All checks passed" in (await target.run(*options, "--dry-run")).stdout
-        result = await target.run(*options)
-    assert result.exit_code == 0 and "both sides are equal" in result.stdout
-    assert (await streamed_seqs(target), await next_seq(target)) == ([1, 2, 3, 4, 5], 7 if exports_again else 6)
+    rows = only_lunch()
+    # An allowlist prepares a chat, and v3 confirms that it is empty.
+    rows["floors"].append(rows["floors"][0] | {"channel_id": "alice@bob", "channel_type": 1})
+    rows[MEMBERSHIPS].append(
+        rows[MEMBERSHIPS][0]
+        | {"channel_id": "alice@bob", "channel_type": 1, "read_seq": 0, "join_seq": 1, "deleted_to_seq": 0}
+    )
+    rows["meta.subscriber_sequences"] = [{"hash_slot": 1}]
+    async with serving_history(in_lunch(lambda: lunch_of(rows))) as url:
+        result = await target.run(*write_export(tmp_path / "export", rows), "--from", url)
+    assert result.exit_code == 0 and "both sides are equal" in result.stdout and "per device id" in result.stdout
 
 
 async def test_a_later_run_does_not_call_a_message_equal_that_was_copied_without_its_text(
     target: Target, tmp_path: Path
 ) -> None:
-    v3 = Cluster()
-    async with v3.serving() as url:
-        options = *write_export(tmp_path / "export", v3.rows), "--from", url
+    rows = only_lunch()
+    *history, newest = lunch_of(rows)
+    async with serving_history(in_lunch(lambda: history)) as url:
+        options = *write_export(tmp_path / "export", rows), "--from", url
         result = await target.run(*options)
         assert result.exit_code == 1 and "are equal" not in result.stdout and "may be missing" in result.stdout
         report = await target.report(*options)
         assert [each["equal"] for each in report["channels"] if each["channel_id"] == "lunch"] == [False]
-        v3.send(report["doubts"][0]["chats"][0]["extra_message"])
+        history.append(newest)
         assert doubts_of(await target.report(*options)) == {"copied_earlier": {"lunch": 0}}
     assert await streamed_seqs(target) == [1, 2, 3, 4]
 
 
-async def test_the_extra_message_for_a_chat_of_two_goes_from_one_user_to_the_other(
-    empty: Target, tmp_path: Path
-) -> None:
-    async with serving_history(lambda body: []) as url:
-        report = await empty.report(*write_export(tmp_path / "export", sample_rows()), "--from", url, "--dry-run")
-    [chat] = (each for each in report["doubts"][0]["chats"] if each["channel_id"] == "bob@alice")
-    assert {chat["extra_message"]["from_uid"], chat["extra_message"]["channel_id"]} == {"alice", "bob"}
-    assert not chat["sender_streams"]
+async def test_a_chat_whose_memberships_v3_had_not_written_yet_is_readable(target: Target, tmp_path: Path) -> None:
+    rows = only_lunch()
+    add_log(rows, 1, "alice@bob")
+    chat = {"channel_id": "alice@bob", "channel_type": 1, "ban": 0, "disband": 0, "directory_projection_state": 1}
+    rows["meta.channels"] = [chat]
+    await target.report(*write_export(tmp_path / "export", rows))
+    assert (await target.seqs("alice", "bob", 1), await target.seqs("bob", "alice", 1)) == ([1], [1])
 
 
 async def test_a_log_that_begins_after_its_floor_and_unknown_values_of_messages_are_doubts(
     empty: Target, tmp_path: Path
 ) -> None:
-    rows = Cluster().rows
+    rows = only_lunch()
     del rows[MESSAGES][:2]
     rows[MESSAGES][0]["stream_text"] = "hi"
     rows["meta.users"][0]["colour"] = "red"
@@ -220,9 +196,6 @@ async def test_a_history_that_contradicts_the_export_fails(empty: Target, tmp_pa
         options = *write_export(tmp_path / "export", rows), "--from", url
         assert "message 1 in group lunch" in await empty.refusal(*options)
         del history[0]
-        history[1]["version"] = "2"
-        (difference,) = (await empty.report(*options, "--dry-run", differs=True))["differences"]
-        assert difference["what"] == "lost: the latest edit of message 3"
         history[0]["message_id"] += 1
         assert "message 2 in group lunch" in await empty.refusal(*options)
 
@@ -282,9 +255,7 @@ async def test_the_dry_run_counts_what_will_differ_and_none_of_it_fails(target: 
         text = " ".join((await target.run(*options, "--dry-run")).stdout.split())
         report = await target.report(*options)
     for words in (
-        "live rooms and temporary channels have none: 1",
         "activated, but the user sees no message: 1",
-        "all their messages are deleted: 1",
         "their own channel has a ban that v3 ignores: 1",
         "they have a ban that v3 ignores: 1",
     ):
@@ -355,7 +326,7 @@ async def test_a_missing_channel_without_a_sign_of_messages_is_not_called_equal(
     rows = sample_rows()
     rows["floors"].append(rows["floors"][0] | {"channel_id": "unread"})
     add_member(rows, 2, "unread")
-    options = *write_export(tmp_path / "export", rows), "--allow-missing"
+    options = write_export(tmp_path / "export", rows)
     assert "may have had messages: 1\n- group unread\n" in (await target.run(*options)).stdout
     assert doubts_of(await target.report(*options, "--dry-run"))["missing_log"] == {"unread": 0}
     report = await target.report(*options)

@@ -58,7 +58,9 @@ def extend(result: Result, fields: dict[str, Any], lines: list[str]) -> Result:
 
 def _json(comparison: Report) -> dict[str, Any]:
     doubted = {each.channel for each in comparison.doubts}
-    missing = [each.channel for each in comparison.doubts if each.cause == "missing_log" and each.channel]
+    missing = [
+        each.channel for each in comparison.doubts if each.cause in ("missing_log", "unqueried") and each.channel
+    ]
     return {
         "equal": comparison.is_equal,
         "channels": [
@@ -139,8 +141,8 @@ _NOTHING: Final = "Nothing: such a message does not affect the others."
 _ADVICE: Final = (
     (
         "lost: ",
-        "To recover the missing data, export again with --page-size 1000000 once all nodes of v3 have caught up, and "
-        "import into an empty server.",
+        "To recover the missing data, export again once all nodes of v3 have caught up, and import into an empty "
+        "server.",
     ),
     (
         "v3 lists",
@@ -192,6 +194,7 @@ _ADVICE: Final = (
         "Another run cannot copy the tokens. Have your backend set them on the new server before the apps switch.",
     ),
     ("no channel can have", "Have your backend create the channel with another id. Its messages stay in the export."),
+    ("not bound to the plugin", "Install the plugin on the new server, and run the same command again."),
     ("wait for a third user", "Send these command messages again after the switch, directly to those users."),
     (
         "unread messages differ",

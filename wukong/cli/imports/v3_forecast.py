@@ -4,7 +4,6 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS
 from wukong.channel.schema.ids import ChannelId, has_reserved_characters, implicit_members
 from wukong.cli.imports.doubts import Doubt
@@ -14,8 +13,14 @@ from wukong.cli.imports.v3_index import ExportIndex
 from wukong.cli.imports.v3_server import V3Server
 from wukong.constants import CUSTOMER_SERVICE, GROUP, PERSON, SYSTEM_UID, VISITORS
 
+# A send ban's version is copied by repeating its changes, with one request for each.
+MAX_SEND_BAN_VERSION: Final = 1_000
+
 _UNUSABLE_UID: Final = "copied, but logins or calls refuse a uid with @, #, & or a control character"
 _UNKNOWN_VISIBILITY: Final = "streamed messages whose visibility v3 does not tell, so all lanes except main are private"
+
+_UNFINISHED: Final = "streamed messages without stream.finish, which lack any lane that was open when v3 stopped"
+_UNLISTED: Final = "conversations that return to the list, from which v3's migration from v2 had hidden them"
 
 
 class Forecast:
@@ -32,7 +37,6 @@ class Forecast:
             *(Difference("not copied: no channel can have this id", each, "") for each in index.unusable),
             *(Difference(_UNUSABLE_UID, None, uid) for uid in index.uids() if has_reserved_characters(uid)),
             *self._find_lost_commands(),
-            *sorted(old.differences if old else ()),
         ]
         """The differences that fail the import."""
         messages_count = sum(index.log(channel).message_count for channel in index.channels())
@@ -40,10 +44,15 @@ class Forecast:
         self.stream_doubts = old.doubts() if old else without_from
         self.doubts = self.stream_doubts + index.doubts()
         self.changes[_UNKNOWN_VISIBILITY] = sum(old.unknown_visibility_counts.values()) if old else 0
+        self.changes[_UNFINISHED] = sum(old.unfinished_counts.values()) if old else 0
         for channel in index.channels():
             if channel not in index.lost:
                 self._add_conversations(channel)
             self._add_rules(channel)
+            is_too_high = index.send_ban_version(channel) > MAX_SEND_BAN_VERSION
+            self.changes[f"send bans with a lower version, because v3's is above {MAX_SEND_BAN_VERSION:,}"] += (
+                is_too_high
+            )
             log = index.log(channel)
             self.changes["channels whose next message gets the seq of an internal record"] += log.last_seq < log.end_seq
 
@@ -63,21 +72,19 @@ class Forecast:
             *implicit_members(channel),
             *(() if channel.type in WITHOUT_MEMBERS else index.items(channel, "members")),
         }
+        unlisted = index.unlisted_uids(channel)
         for uid, position in index.positions(channel).items():
-            is_listed_in_v3 = position.is_activated or position.hidden_seq < log.end_seq
-            if uid == SYSTEM_UID or not is_listed_in_v3:
+            sees_message = bool(log.message_count) and position.hidden_seq < log.last_seq
+            if uid == SYSTEM_UID or not (sees_message or position.is_activated):
                 continue
-            if channel.type in TYPES_WITHOUT_CONVERSATIONS:
-                cause = "live rooms and temporary channels have none"
-            elif uid not in members:
+            if uid not in members:
                 cause = "the user is no subscriber"
-            elif log.message_count and position.hidden_seq < log.last_seq:
+            elif sees_message:
+                self.changes[_UNLISTED] += uid in unlisted
                 self.changes["activated conversations that are sorted by their last message"] += position.is_activated
                 continue
-            elif position.is_activated:
-                cause = "they were activated, but the user sees no message"
             else:
-                cause = "all their messages are deleted"
+                cause = "they were activated, but the user sees no message"
             self.changes[f"conversations that leave the list, because {cause}"] += 1
             self.leaving.add((channel, uid))
 
@@ -86,7 +93,6 @@ class Forecast:
         index, changes, flags = self._index, self.changes, self._index.items(channel, "flags")
         if is_stray_channel(channel):
             changes["users who cannot log in, because their own channel has a ban that v3 ignores"] += "ban" in flags
-            changes["users with allow_stranger, which has no effect here"] += "allow_stranger" in flags
         elif channel.type in WITHOUT_CHANNEL_FLAGS:
             changes["disbanded channels that accept messages, because their type has no flags"] += "disband" in flags
         elif channel.type != GROUP:

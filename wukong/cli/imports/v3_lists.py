@@ -5,7 +5,6 @@ from typing import Final, NamedTuple
 import msgspec
 
 from wukong.channel.schema.ids import ChannelId
-from wukong.cli.imports.doubts import EXTRA_MESSAGE_NO
 from wukong.cli.imports.old_server import ConversationRow, stored_channel
 from wukong.cli.imports.servers import RetryingClient
 from wukong.client.errors import AnswerTooLarge, ApiUnavailable
@@ -21,8 +20,6 @@ class ListedChat(NamedTuple):
     last_seq: int
     """0 if the user sees no message."""
     last_message_id: int
-    ends_with_extra: bool
-    """Whether the last message was sent only for the import."""
 
 
 class UnresolvedChats(ApiUnavailable):
@@ -32,7 +29,6 @@ class UnresolvedChats(ApiUnavailable):
 class _LastMessage(msgspec.Struct, frozen=True):
     message_seq: int = 0
     message_id: int = 0
-    client_msg_no: str | None = None
 
 
 class _Row(ConversationRow, frozen=True, kw_only=True):
@@ -67,8 +63,7 @@ async def fetch_list(server: RetryingClient, uid: str) -> dict[ChannelId, Listed
             )
         for row in page.conversations or ():
             last = row.last_message or _LastMessage()
-            is_extra = last.client_msg_no == EXTRA_MESSAGE_NO
-            chats[stored_channel(row, uid)] = ListedChat(row.unread, last.message_seq, last.message_id, is_extra)
+            chats[stored_channel(row, uid)] = ListedChat(row.unread, last.message_seq, last.message_id)
         # v3 returns a cursor with its last page too.
         if page.done or not page.next_cursor:
             return chats
