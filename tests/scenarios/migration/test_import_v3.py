@@ -50,7 +50,8 @@ async def relaying(url: str, on_messages: Callable[[int], None]) -> AsyncIterato
 
     async def relay(request: web.Request) -> web.Response:
         body = await request.read()
-        headers = {name: request.headers[name] for name in ("token", "Content-Type") if name in request.headers}
+        names = "token", "Content-Type", "X-Wukong-Api-Version"
+        headers = {name: request.headers[name] for name in names if name in request.headers}
         async with session.request(request.method, url + request.path_qs, data=body, headers=headers) as answer:
             if request.path == "/import/messages" and answer.status == 200:
                 on_messages(len(json.loads(body)["messages"]))
