@@ -18,7 +18,7 @@ _SESSION_MAY_RETURN: Final = (
     "All tokens stay valid, so the device can log in again. To prevent that, log it out with `device_id`, or use "
     "/user/revoke_tokens."
 )
-_NO_DEVICE: Final = "No device with this `device_id` and `device_flag` had a session or a token of its own."
+_NO_DEVICE: Final = "No device with this `device_id` and `device_flag` had a session or its own token."
 _SHARED_TOKEN_ENDED: Final = (
     f"More than {LOGGED_OUT_DEVICES_COUNT} devices of one kind were logged out by their id, so their shared token was "
     "deleted. Set a new, different one for the other devices."

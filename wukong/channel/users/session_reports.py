@@ -68,8 +68,9 @@ class SessionReports:
             self._entries.append(webhooks.status_entry(self._uid, flag, cause is None, session, *counts))
         if self._changes is not None:
             origin, device_id = int.from_bytes(key[-18:-16], "big"), row.device_id[:_DEVICE_ID_CHARS]
-            now_ms, end = self._state.now_ms, cause or Cause("")
-            self._changes.append(SessionChange(self._uid, flag, device_id, origin, session, *counts, now_ms, *end))
+            fields = self._uid, flag, device_id, origin, session, *counts, self._state.now_ms
+            why, code, text = cause or Cause("")
+            self._changes.append(SessionChange(*fields, why, code, text))
 
     def queue(self) -> None:
         """Queue the events, at the end of the command."""
