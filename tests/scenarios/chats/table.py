@@ -15,7 +15,7 @@ class Limit(NamedTuple):
 
 
 NO_PROVIDER = Limit("python.md", "Otherwise, the client skips these messages")
-NEVER_LISTED = Limit("channels.md", "Live and temporary channels are never listed.")
+NEVER_LISTED = Limit("channels.md", "Live and temporary channels are listed only for")
 LISTED_ONCE_READ = Limit("channels.md", "The chat is listed only after the user has marked it as read")
 OWN_ARE_READ = Limit("channels.md", "It also advances when your backend sends a message on the user's behalf.")
 AGENT_IS_LIVE = Limit("channels.md", "An agent has no chat list for these chats, and doesn't catch up")
@@ -64,7 +64,7 @@ def chats_of(uid: str) -> dict[str, Chat]:
         "group with the user's id": Chat(GROUP, uid, "ann", uid, both),
         "group with notices": Chat(GROUP, f"news-{uid}", SYSTEM_UID, f"news-{uid}", both),
     }
-    for kind in (2, 4, 5, 6, 7, 8, 9, 12):
+    for kind in (2, 4, 5, 6, 7, 8, 9, 14):
         chats[f"type {kind}"] = Chat(kind, room, "ann", room, both, NEVER_LISTED if kind in (TEMP, LIVE) else None)
     for odd in ODD_IDS:
         chats[f"person {odd}"] = Chat(PERSON, odd, odd, uid)

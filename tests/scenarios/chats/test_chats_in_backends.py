@@ -98,11 +98,12 @@ async def test_msg_notify_identifies_each_chat(user: User, webhook: WebhookRecei
 
 
 @BOTH_VERSIONS
-async def test_conversation_sync_returns_what_a_client_lacks_in_each_chat(user: User) -> None:
+async def test_conversation_sync_returns_what_a_client_lacks_in_each_chat(user: User, version: int) -> None:
     for word in ("first", "second", "third"):
         await user.write_to_all(word)
     await user.mark_all_read()
     chats = [chat for chat in user.chats.values() if chat.unlisted in (None, table.LISTED_ONCE_READ)]
+    chats += [user.chats["type 9"]] if version == 3 else []
     # Neighbors have different positions, and the phone also has the system account's chat.
     seqs = {(chat.id, chat.type): 1 + number % 2 for number, chat in enumerate(chats)}
     text = "|".join([":1:3", *(f"{name}:{kind}:{seq}" for (name, kind), seq in seqs.items())])
