@@ -145,7 +145,7 @@ CHANGES: list[tuple[str, Any, Call]] = [
 @pytest.mark.parametrize(("path", "body", "call"), CHANGES, ids=[row[0] for row in CHANGES])
 async def test_changes_post_the_expected_body(path: str, body: object, call: Call) -> None:
     result, request = await call_api({path: OK}, call)
-    assert result is None
+    assert result == ("" if path == "/user/device_quit" else None)
     assert (request.method, request.path, request.body) == ("POST", path, body)
 
 

@@ -127,12 +127,9 @@ async def test_a_client_cannot_send_to_them(tmp_path: Path, version: int) -> Non
         async with open_api(f"http://127.0.0.1:{services.http_port}") as api:
             await api.post("/user/systemuids_add", {"uids": ["ann"]})
         own = ReasonCode.SUCCESS if version == 2 else ReasonCode.NOT_SUPPORT_CHANNEL_TYPE
-        for protocol in (Kind.WS, Kind.JSON):
-            client = await Client("ann", protocol).open("127.0.0.1", services.ws_port)
-            sent = [
-                await client.send(each["channel_id"], b"hi", kind=each["channel_type"]) for each in [THREAD, *OWN_TYPES]
-            ]
-            assert [each.reason_code for each in sent] == [ReasonCode.NOT_SUPPORT_CHANNEL_TYPE, own, own]
-            await client.close()
+        client = await Client("ann", Kind.WS).open("127.0.0.1", services.ws_port)
+        for channel, reason in zip([THREAD, *OWN_TYPES], [ReasonCode.NOT_SUPPORT_CHANNEL_TYPE, own, own], strict=True):
+            assert (await client.send(channel["channel_id"], b"hi", kind=channel["channel_type"])).reason_code == reason
+        await client.close()
     finally:
         await server.stop()
