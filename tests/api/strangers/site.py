@@ -172,6 +172,7 @@ class Circle:
         await post("/bot", {"uid": BOT, "url": "http://127.0.0.1/answer"})
         for uid in (alice, bob):
             await post("/user/token", {"uid": uid, "token": TOKEN, "device_flag": 0, "device_level": LEVEL_MASTER})
+            await post("/user/token", {"uid": uid, "token": TOKEN, "device_flag": 2, "device_id": "laptop"})
         await post("/channel", {**self.lunch, "subscribers": [alice, bob, carol, self.troll]})
         await post("/channel", {**self.old_lunch, "subscribers": [alice, bob, carol]})
         await post("/channel/subscriber_add", {**self.show, "subscribers": [alice, bob], "temp_subscriber": 1})

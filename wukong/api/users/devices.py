@@ -16,7 +16,7 @@ DEVICES_LIMIT_COUNT: Final = 1_000
 
 
 class DevicesQuery(msgspec.Struct):
-    uid: Annotated[str, Required("uid of the user")] = ""
+    uid: Annotated[str, Required("The user whose devices to list")] = ""
 
 
 class UserDeviceShape(msgspec.Struct):
