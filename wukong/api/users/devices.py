@@ -24,7 +24,7 @@ class UserDeviceShape(msgspec.Struct):
     device_id: Annotated[str, "The id with which the device logs in"]
     token: Annotated[
         Literal["own", "logged_out", "none"],
-        "own: the device has a token of its own. logged_out: it was logged out by its id, and has got no such token "
+        "own: the device has its own token. logged_out: it was logged out by its id, and has got no such token "
         "since. none: it uses the shared token or a signed one",
     ]
     sessions: Annotated[int, "Number of its open sessions"] = 0
