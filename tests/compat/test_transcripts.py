@@ -1,4 +1,4 @@
-"""Recorded responses of WuKongIM v2.2.5, replayed against Wukong (http/*.json; the cases name deviations).
+"""Recorded responses of WuKongIM v2.2.5 and v3.4.6, replayed against Wukong (http/*.json; the cases name deviations).
 
 Each mode has one server, which runs its independent cases concurrently. One test per case reports the outcome. The same
 cases then run round-robin on three nodes, with one test per mode.
@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 
 from tests.compat.replay import PATIENCE_S, Case, Run, Target
-from tests.support.cluster import running_cluster
+from tests.support.cluster import merged, running_cluster
 from tests.support.server import ServerProcess, changed
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
 
@@ -27,6 +27,8 @@ NEEDS: dict[str, str] = {
     "token_auth": "tokens",
     "short_times": "short times",
     **dict.fromkeys(("person_allowlist", "no_cmd_sync", "no_jsonrpc", "plaintext"), "switches"),
+    "api_v3": "v3",
+    "api_v3_tokens": "v3 with tokens",
     "no_encryption": "no encryption",
     "manager_token": "manager's token",
 }
@@ -44,11 +46,17 @@ MODES: dict[str, dict[str, Any]] = {
         "disableJSONRPC": True,
         "wukong": {"allowPlaintextSetting": True},
     },
+    "v3": {"wukong": {"apiVersion": 3}},
+    "v3 with tokens": {
+        "wukong": {"apiVersion": 3},
+        "tokenAuthOn": True,
+        "webhook": {"focusEvents": ["user.session.status"]},
+    },
     "no encryption": {"disableEncryption": True},
     "manager's token": {"managerToken": "secret-manager-token"},
 }
 # The last two modes affect only the connection between a caller and one node.
-CLUSTER_MODES = [*MODES][:4]
+CLUSTER_MODES = [*MODES][:-2]
 
 FILES = sorted((Path(__file__).parent / "http").glob("*.json"))
 CASES: list[Case] = [case for path in FILES for case in json.loads(path.read_text())["cases"]]
@@ -85,7 +93,7 @@ def outcomes(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFa
 
 
 def settings_of(mode: str, webhooks: WebhookReceiver) -> dict[str, Any]:
-    return MODES[mode] | {"webhook": {"httpAddr": webhooks.address}}
+    return merged(MODES[mode], {"webhook": {"httpAddr": webhooks.address}})
 
 
 def run_cases(
