@@ -127,7 +127,7 @@ def _describe_plugins(values: Values) -> Iterator[str]:
     sandbox = values.get("plugin.sandbox_dir", os.path.join(data_dir, "plugin-sandbox"))
     yield (
         f"If you use plugins, copy them from {folder} to plugins in rootDir, and their data from {sandbox} to "
-        "plugins/plugindata. Then configure them and bind their users again (docs/plugins.md)."
+        "plugins/plugindata. Then configure them again (docs/plugins.md)."
     )
     if is_on(values.get("plugin.fail_open", False)):
         yield "For plugin.fail_open, add {plugin: NAME, onFailure: store, from: all} to wukong.beforeSend."

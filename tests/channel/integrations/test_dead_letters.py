@@ -44,5 +44,5 @@ def test_above_the_limit_the_oldest_are_dropped() -> None:
     assert aside(slot, OFFLINE, 4, size // 2) == 3
     assert [kept(slot, kind) for kind in (NOTIFY, OFFLINE)] == [[], [(3, "2"), (4, "3")]]
     assert aside(slot, OFFLINE, 5, 0) == 3
-    assert (dead_letter_count(slot.state).events, dead_letter_count(slot.state).bytes) == ([0] * 7, 0)
+    assert (dead_letter_count(slot.state).events, dead_letter_count(slot.state).bytes) == ([0] * 8, 0)
     assert backlog(slot.state).dropped == 7

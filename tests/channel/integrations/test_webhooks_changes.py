@@ -57,7 +57,7 @@ def test_a_retried_dead_letter_reports_the_same_change_after_a_restart() -> None
     slot.do(AddDeadLetter(CHANGE, first.id, 5, "HTTP 400", NO_LIMIT))
     slot.do(AdvanceWebhooks(CHANGE, first.id))
     slot.restart()
-    assert dead_letter_count(slot.state).events == [0, 0, 0, 1, 0, 0, 0]
+    assert dead_letter_count(slot.state).events == [0, 0, 0, 1, 0, 0, 0, 0]
     slot.now_ms += 5_000
     assert slot.do(ReleaseDeadLetters(CHANGE, [first.id], True)).count == 1
     (again,) = pending_records(slot.state, CHANGE, limit=9)
