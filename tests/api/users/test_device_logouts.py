@@ -6,9 +6,12 @@ from typing import Any
 import pytest
 
 from tests.api.users.test_revocations import Site, site
+from tests.channel.slot import Slot
 from wukong.api.http.route import HINT_HEADER
 from wukong.api.users import device_logouts
-from wukong.channel.commands import ForgetUser, ImportToken, QuitDevices, SetFileAccess, SetToken
+from wukong.channel.commands import ForgetUser, ImportToken, QuitDevice, QuitDevices, SetFileAccess, SetToken
+from wukong.channel.guards.subjects import keys_of
+from wukong.channel.rule_table import subjects_of
 from wukong.channel.schema.formats import DEVICE_TOKENS_FORMAT
 from wukong.channel.users.presence import has_token, hash_token
 from wukong.channel.users.tokens import DEVICES_BYTES, token_key
@@ -139,6 +142,8 @@ async def test_the_hint_names_only_what_applies(site: Site) -> None:
         *({"device_id": each} for each in ("", " ", "d" * 129, "é" * 65)),
         *({"session_id": each} for each in (0, "0", "", -1, 1.5, True, "x", [1], 2**64)),
         {"device_id": "", "session_id": 0, "device_flag": -1},
+        *({name: None} for name in ("device_id", "session_id")),
+        *({name: "1", "device_flag": 0} for name in ("deviceId", "sessionId")),
         {"device_id": "phone", "session_id": 1},
         {"device_id": "phone", "device_flag": 256},
         {"reason": "r" * 513},
@@ -150,6 +155,18 @@ async def test_an_invalid_logout_ends_nothing(site: Site, fields: dict[str, Any]
     phone = await site.stack.log_in("ann", "shared", "phone")
     await site.refused("/user/device_quit", {"uid": "ann", **fields})
     assert await online(site) == {"phone": phone}
+
+
+async def test_the_unused_fields_of_a_typed_backend_do_not_stop_the_logout_of_a_flag(site: Site) -> None:
+    await set_token(site, "shared")
+    await site.stack.log_in("ann", "shared", "phone")
+    await log_out(site, device_flag=0, device_id=None, session_id=None, reason=None, reason_code=None)
+    assert await online(site) == {}
+
+
+@pytest.mark.parametrize("command", [QuitDevice("ann", [*range(256)], "phone"), QuitDevices("ann", [*range(256)])])
+def test_a_logout_under_all_flags_changes_one_key_of_the_guard(command: QuitDevice | QuitDevices) -> None:
+    assert len(keys_of(subjects_of(Slot().state, command)).changed) == 1
 
 
 @pytest.mark.parametrize(

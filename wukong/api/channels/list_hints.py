@@ -4,23 +4,18 @@ A hint never quotes the request, because it is sent in a header and logged.
 """
 
 import re
-from itertools import batched, islice
+from itertools import batched
 from typing import Any, Final
 
 from wukong.api.data.channel_names import is_in_use
 from wukong.api.data.slots import Slots
-from wukong.api.http.body import parse_json
-from wukong.api.http.encoding import to_utf_8
-from wukong.api.http.hints import describe_stray_blank
+from wukong.api.http.hints import PARSED_LIMIT_BYTES, describe_stray_blank, read_fields
 from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS, checks_senders_as_v3
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import AGENT, GROUP, PERSON, TEMP, ChannelType
-from wukong.limits import KIB
 from wukong.protocol.packets import is_valid_uid
 from wukong.util.work_queue import TimeSlice
 
-_PARSED_LIMIT_BYTES: Final = 128 * KIB
-_FIELDS_LIMIT_COUNT: Final = 100
 _UIDS_PER_STEP: Final = 1_000
 _LIST_NAME: Final = re.compile(r"(subscriber|member|user|uid)(_?u?id)?s?")
 
@@ -30,10 +25,10 @@ _LIST_NAME: Final = re.compile(r"(subscriber|member|user|uid)(_?u?id)?s?")
 
 async def describe_addition(body: Any, data: bytes) -> str:
     """Write the hint for a request that adds or replaces users; "" if it looks right. data: the body as it was sent."""
-    fields = _read_fields(data)
+    fields = read_fields(data)
     name, uids = _get_list(body)
     # Only a list makes a body too long to be parsed again.
-    if not uids and (len(data) > _PARSED_LIMIT_BYTES or _has_misnamed_list(fields, name)):
+    if not uids and (len(data) > PARSED_LIMIT_BYTES or _has_misnamed_list(fields, name)):
         effect = " With `reset`, that removed all members." if getattr(body, "reset", 0) == 1 else ""
         return f"The list was treated as empty, because unknown fields are ignored.{effect} Put the uids in `{name}`."
     for flag in ("reset", "temp_subscriber"):
@@ -46,14 +41,14 @@ async def describe_addition(body: Any, data: bytes) -> str:
 
 async def describe_list_addition(body: Any, data: bytes) -> str:
     """Write the hint for a request that adds to a denylist or allowlist; "" if it looks right."""
-    if _read_fields(data).get("reset"):
+    if read_fields(data).get("reset"):
         return "`reset` was ignored. To replace the list, use the endpoint that ends in `_set`."
     return await _describe_uids(body, is_removal=False)
 
 
 async def describe_removal(body: Any, data: bytes) -> str:
     """Write the hint for a request that removes the listed users; "" if it looks right."""
-    return _describe_ignored_type(body, _read_fields(data)) or await _describe_uids(body, is_removal=True)
+    return _describe_ignored_type(body, read_fields(data)) or await _describe_uids(body, is_removal=True)
 
 
 async def describe_clearing(body: Any, data: bytes) -> str:
@@ -74,14 +69,8 @@ def _get_list(body: Any) -> tuple[str, list[str]]:
     return ("uids", body.uids) if hasattr(body, "uids") else ("subscribers", body.subscribers)
 
 
-def _read_fields(data: bytes) -> dict[str, Any]:
-    """The fields of an accepted body, including unknown ones, with names in lower case. Empty for a long body."""
-    fields = parse_json(to_utf_8(data)) if len(data) <= _PARSED_LIMIT_BYTES else None
-    return {name.casefold(): value for name, value in islice((fields or {}).items(), _FIELDS_LIMIT_COUNT)}
-
-
 def _lists_users(data: bytes) -> bool:
-    fields = _read_fields(data)
+    fields = read_fields(data)
     return any(isinstance(fields.get(name), list) and fields[name] for name in ("subscribers", "uids"))
 
 

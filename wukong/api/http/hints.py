@@ -6,14 +6,17 @@ The error texts themselves cannot be improved, because back ends compare them.
 import json
 import typing
 from functools import cache
+from itertools import islice
 from typing import Any
 from urllib.parse import urlencode
 
 import msgspec
 
-from wukong.api.http.body import BodyError, WrongEncoding
+from wukong.api.http.body import BodyError, WrongEncoding, parse_json
+from wukong.api.http.encoding import to_utf_8
 from wukong.api.http.fields import Required, description_of
 from wukong.client.error_hints import translate_error
+from wukong.limits import KIB
 from wukong.util.printable import is_invisible
 
 # Go's name of a type -> what to send.
@@ -33,6 +36,14 @@ _ACTUAL_TEXTS = {"bool": "true or false", "string": "a string", "array": "a list
 
 _ID_FIELDS = ("uid", "uids", "channel_id", "from_uid", "login_uid", "subscribers")
 _CHECKED_IDS_LIMIT_COUNT = 1_000
+PARSED_LIMIT_BYTES = 128 * KIB
+_FIELDS_LIMIT_COUNT = 100
+
+
+def read_fields(data: bytes) -> dict[str, Any]:
+    """The fields of an accepted body, including unknown ones, with names in lower case. Empty for a long body."""
+    fields = parse_json(to_utf_8(data)) if len(data) <= PARSED_LIMIT_BYTES else None
+    return {name.casefold(): value for name, value in islice((fields or {}).items(), _FIELDS_LIMIT_COUNT)}
 
 
 def field_types_of(kind: Any) -> dict[str, Any]:

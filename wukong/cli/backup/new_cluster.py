@@ -22,7 +22,7 @@ from wukong.util.printable import printable
 
 _REPLACEMENT_STEPS: Final = (
     "Never start the old cluster again.",
-    "Repeat the erasures, recalls, bans and revocations that the restore has undone, and take a full backup.",
+    "Repeat the erasures, recalls, bans, logouts and revocations that the restore has undone, and take a full backup.",
 )
 
 

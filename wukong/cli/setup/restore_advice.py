@@ -96,8 +96,8 @@ def list_next_steps(plan: Plan, config: Config, saved: list[str], missing_files:
             [f"systemctl enable --now wukong && su - {USER} -c {shlex.quote(check)}"],
         ),
         Step(
-            f"As the user {USER}, repeat the erasures, bans and revocations that the plan lists, and those since the "
-            "backup.",
+            f"As the user {USER}, repeat the erasures, bans, logouts and revocations that the plan lists, and those "
+            "since the backup.",
             [],
         ),
     ]
