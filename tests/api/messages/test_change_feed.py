@@ -1,7 +1,7 @@
 """Routes that return a channel's changed messages."""
 
 import random
-from base64 import b64encode
+from base64 import b64encode, urlsafe_b64encode
 from typing import Any
 
 import pytest
@@ -95,6 +95,12 @@ async def test_a_cursor_is_valid_for_one_reader_channel_and_epoch(api: Api) -> N
     await api.stack.use_cases.slots.execute_in_slot(0, RaiseContentEpoch(0))
     for old in (cursor, "0"):
         assert await updates(api, old, CHAT) == await updates(api, "", CHAT)
+
+
+async def test_an_app_with_a_cursor_of_v3_is_told_to_read_the_history_again(api: Api) -> None:
+    cursor = urlsafe_b64encode(b'{"RestoreEpoch":0,"Format":2,"After":1}').decode().rstrip("=")
+    answer = await updates(api, cursor)
+    assert answer["reset_required"] and answer == await updates(api, "")
 
 
 async def test_messages_that_retention_deleted_leave_the_feed(api: Api) -> None:

@@ -190,7 +190,8 @@ async def test_without_the_running_v3_the_report_names_edits_and_the_chats_that_
 async def test_one_export_of_a_cluster_gets_a_warning_and_its_empty_chats_need_the_running_v3(
     wukong: RunWukong, empty: Target, tmp_path: Path
 ) -> None:
-    assert "Exported 10 users, 20 channels, 42 messages" in export(wukong, tmp_path / "dump").stdout
+    output = " ".join(export(wukong, tmp_path / "dump").stdout.split())
+    assert "Exported 10 users, 20 channels, 42 messages" in output and "lacks the messages of 2 channels" in output
     assert (tmp_path / "dump").stat().st_mode & 0o077 == 0
     options = "--export", str(tmp_path / "dump"), "--dry-run"
     report = await empty.report(*options)

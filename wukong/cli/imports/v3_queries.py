@@ -167,6 +167,13 @@ def export_node(
     return {file.kind: file.rows for file in manifest.files}
 
 
+def count_unqueried(output: Path) -> int:
+    """The number of an export's channels whose messages it lacks."""
+    (logs,) = (file for file in files.Export(output).files if file.kind == "message.channels")
+    with (output / logs.path).open("rb") as lines:
+        return sum(msgspec.json.decode(line, type=files.LogName).is_unqueried for line in lines)
+
+
 def _write_tables(tool: _Tool, output: Path, hash_slot_count: int, progress: ImportProgress) -> files.Manifest:
     tables, written = tool.list_tables(), {}
     for table, kind in _KINDS_BY_TABLE.items():
