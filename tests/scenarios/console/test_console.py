@@ -281,7 +281,7 @@ async def test_other_consoles_report_a_dead_node_and_its_own_turns_grey_and_link
         await expect(page.get_by_text("if one more node fails")).to_be_visible()
         # The charts keep the dead node's earlier metrics. Its current lag is unknown.
         await page.get_by_role("button", name="Node 3").click()
-        await expect(page.get_by_role("figure")).to_have_count(13)
+        await expect(page.locator(".charts").get_by_role("figure")).to_have_count(12)
         await expect(row.get_by_role("cell").nth(3)).to_have_text("–")
         await open_page(visit, "Nodes and slots")
         await expect(page.get_by_role("region", name="Slots").locator(".badge.bad")).to_have_text(
