@@ -14,6 +14,7 @@ _MESSAGES: Final = {
     "系统账号不允许更新token": "the system account has no token",
     "没有权限": "this account may not do that",
     "节点不存在": "there is no such node",
+    "节点参数有误": "node_id is not the id of a node",
     "用户名或密码错误": "the user name or the password is wrong",
     "账号在其他设备上登录": "the user has logged in on another device",
 }
