@@ -1,4 +1,4 @@
-"""Who may send with `wukong.apiVersion: 3`, and command messages to `subscribers`."""
+"""Permission checks of senders with `wukong.apiVersion: 3`, and command messages to `subscribers`."""
 
 from collections.abc import AsyncIterator
 from typing import Any

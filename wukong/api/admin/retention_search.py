@@ -24,7 +24,7 @@ _BATCH_MESSAGES: Final = 32
 
 
 class Limits(NamedTuple):
-    """What a channel keeps. 0: no limit."""
+    """The retention limits of a channel. 0: no limit."""
 
     age_ms: int = 0
     messages_count: int = 0
