@@ -1,0 +1,44 @@
+"""Forecast of `wukong config check`: what the upgrade from the previous release changes for one site.
+
+Each function in `_CHANGES` yields a line for each change that concerns the site, in the form "setting: what changes.
+The step that keeps or settles it". It says nothing about settings that the configuration states (`Config.states`), or
+about features that the site doesn't use. It may read files, but writes nothing and locks nothing, because the previous
+release may be running.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from wukong.config.keys import Config
+
+PREVIOUS_RELEASE: Final = "0.16"
+
+
+class Site(NamedTuple):
+    """A node that this release has not run yet."""
+
+    config: Config
+    node_info: Mapping[str, object]
+    """The fields of node.json. Empty if the data is not on this machine, or cannot be read."""
+
+
+_CHANGES: Final[list[Callable[[Site], Iterator[str]]]] = []
+
+
+def _change(describe: Callable[[Site], Iterator[str]]) -> Callable[[Site], Iterator[str]]:
+    _CHANGES.append(describe)
+    return describe
+
+
+def forecast_changes(site: Site) -> list[str]:
+    return [line for describe in _CHANGES for line in describe(site)]
+
+
+@_change
+def _agreed_settings(site: Site) -> Iterator[str]:
+    if not site.config.cluster.is_single_node:
+        yield (
+            "cluster settings: values that all nodes' configurations state alike take effect when the last node is "
+            "upgraded, even if you never adopted them. Run `wukong cluster settings` now, and correct the files if it "
+            "lists a difference that you don't want"
+        )
