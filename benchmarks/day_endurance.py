@@ -164,7 +164,7 @@ def small_nodes(count: int, workers_count: int) -> Iterator[Endurance]:
         settings = _SETTINGS | {
             "workers": workers_count,
             "storeCacheBytes": (1 + workers_count) * MIB,
-            "beforeSend": [{"url": back_end.url, "channelTypes": [GROUP], "from": "all"}],
+            "beforeSend": [{"url": back_end.url, "channelTypes": [GROUP], "from": "all", "onFailure": "store"}],
             "files": {"url": f"http://127.0.0.1:{file_ports[0]}", "dir": f"{folder}/files", "dailyBytes": "1024GiB"},
         }
         config = f"tokenAuthOn: true\n{back_end.config}wukong: {json.dumps(settings)}\n"

@@ -19,9 +19,7 @@ START_TIMEOUT_S = 60
 def configure_hooks(django_url: str) -> dict[str, str]:
     """Return the settings with which Wukong calls the views in projects/hooks.py."""
     return {
-        "WK_WUKONG_BEFORESEND": json.dumps(
-            [{"url": f"{django_url}/chat/check", "timeout": "5s", "onFailure": "refuse"}]
-        ),
+        "WK_WUKONG_BEFORESEND": json.dumps([{"url": f"{django_url}/chat/check", "timeout": "5s"}]),
         "WK_WEBHOOK_HTTPADDR": f"{django_url}/chat/events",
         "WK_WEBHOOK_FOCUSEVENTS": "msg.unread",
     }

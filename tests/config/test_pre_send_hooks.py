@@ -15,7 +15,7 @@ wukong:
   beforeSend:
     - url: http://u:hunter2@10.0.0.5/check?key=hunter2
       TIMEOUT: 2s
-      onFailure: refuse
+      onFailure: store
       channelTypes: [1, 2]
       from: all
     - http://10.0.0.6/
@@ -24,15 +24,15 @@ TOML = """\
 [[wukong.beforeSend]]
 url = "http://u:hunter2@10.0.0.5/check?key=hunter2"
 timeout = "2s"
-onFailure = "refuse"
+onFailure = "store"
 channelTypes = [1, 2]
 from = "all"
 [[wukong.beforeSend]]
 url = "http://10.0.0.6/"
 """
 READ = (
-    PreSendHookConfig("http://u:hunter2@10.0.0.5/check?key=hunter2", "", 2_000, "refuse", (1, 2), "all"),
-    PreSendHookConfig("http://10.0.0.6/", "", 1_000, "store", (), "clients"),
+    PreSendHookConfig("http://u:hunter2@10.0.0.5/check?key=hunter2", "", 2_000, "store", (1, 2), "all"),
+    PreSendHookConfig("http://10.0.0.6/", "", 1_000, "refuse", (), "clients"),
 )
 
 

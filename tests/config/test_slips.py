@@ -156,25 +156,25 @@ def test_overridden_values_and_unrelated_mistakes_are_no_slips(content, variable
     assert slips_of(content, **variables) == []
 
 
-HOOK, STRICT_HOOK = "{url: 'http://127.0.0.1:9/a'}", "{url: 'http://127.0.0.1:9/b', onFailure: refuse, from: all}"
-HOOKS, STORING_HOOKS = f"wukong.beforeSend: [{HOOK}]\n", "wukong.beforeSend: [{plugin: a, onFailure: store}]\n"
+HOOK, STRICT_HOOK = "{url: 'http://127.0.0.1:9/a'}", "{url: 'http://127.0.0.1:9/b', from: all}"
+HOOKS, CLIENT_HOOKS = f"wukong.beforeSend: [{HOOK}]\n", "wukong.beforeSend: [{plugin: a, from: clients}]\n"
 
 
 @pytest.mark.parametrize(
     ("content", "variables"),
     [
-        (f"wukong: {{beforeSend: [{HOOK}], onFailure: refuse}}", {}),
-        (f"wukong: {{beforeSend: [{STRICT_HOOK}, {HOOK}], onFailure: refuse}}", {}),
-        (HOOKS + "onFailure: refuse", {}),
-        (HOOKS + "wukong.on_failure: Refuse", {}),
-        (HOOKS + "webhook.on-falure: [reject]", {}),
-        (HOOKS + "---\nonFailure: refuse", {}),
+        (f"wukong: {{beforeSend: [{HOOK}], from: all}}", {}),
+        (f"wukong: {{beforeSend: [{STRICT_HOOK}, {HOOK}], from: all}}", {}),
+        (HOOKS + "from: all", {}),
+        (HOOKS + "wukong.From: All", {}),
+        (HOOKS + "webhook.form: [all]", {}),
+        (HOOKS + "---\nfrom: all", {}),
         (HOOKS + "wukong.from: all", {}),
-        (HOOKS, {"WK_WUKONG_BEFORESEND_ONFAILURE": "refuse"}),
-        (HOOKS, {"WK_WUKONG_BEFORESEND_0_ON_FAILURE": '"REFUSE" # strict'}),
-        (STORING_HOOKS, {"WK_WUKONG_ONFAILURE": "refuse"}),
-        ("wukong.onFailure: refuse", {"WK_WUKONG_BEFORESEND": "http://127.0.0.1:9/a"}),
-        ("plugin: {install: 'http://127.0.0.1:9/a.wkp#sha256=0', onFailure: refuse}", {}),
+        (HOOKS, {"WK_WUKONG_BEFORESEND_FROM": "all"}),
+        (HOOKS, {"WK_WUKONG_BEFORESEND_0_FROM": '"ALL" # strict'}),
+        (CLIENT_HOOKS, {"WK_WUKONG_FROM": "all"}),
+        ("wukong.from: all", {"WK_WUKONG_BEFORESEND": "http://127.0.0.1:9/a"}),
+        ("plugin: {install: 'http://127.0.0.1:9/a.wkp#sha256=0', from: all}", {}),
     ],
 )
 def test_a_strict_field_outside_the_entry_of_its_hook_is_a_slip(content, variables):
@@ -182,27 +182,28 @@ def test_a_strict_field_outside_the_entry_of_its_hook_is_a_slip(content, variabl
     assert "move it into the hook's entry in wukong.beforeSend" in text
 
 
-def test_a_stray_failure_rule_is_a_slip_for_a_plugin_without_an_entry():
+def test_a_stray_scope_is_a_slip_for_a_plugin_without_an_entry():
     Path("plugins").mkdir()
-    assert slips_of("rootDir: .\nonFailure: refuse") == []
+    assert slips_of("rootDir: .\nfrom: all") == []
     Path("plugins/filter.wkp").touch()
-    [text] = slips_of("rootDir: .\nonFailure: refuse")
-    assert text.endswith("[{plugin: NAME, onFailure: refuse}]")
+    [text] = slips_of("rootDir: .\nfrom: all")
+    assert text.endswith("[{plugin: NAME, from: all}]")
 
 
-@pytest.mark.parametrize("item", ["{onFailure: refuse}", "onFailure=refuse", "'onFailure: refuse'"])
-def test_a_failure_rule_as_its_own_list_item_is_an_error(item):
+@pytest.mark.parametrize("item", ["{from: all}", "from=all", "'from: all'"])
+def test_a_field_as_its_own_list_item_is_an_error(item):
     assert errors_of(f"wukong.beforeSend: [{HOOK}, {item}]")[0].startswith("wukong.beforeSend[2]")
 
 
 @pytest.mark.parametrize(
     "content",
     [
-        HOOKS + "onFailure: store\nfrom: clients",
-        STORING_HOOKS + "onFailure: refuse",
-        f"wukong: {{beforeSend: [{STRICT_HOOK}], onFailure: refuse, from: all}}",
-        f"strict: &strict {{onFailure: refuse}}\nwukong.beforeSend: [{{<<: *strict, plugin: a}}, {HOOK}]",
-        HOOKS + "onFailure: refuse\ncluster: {role: proxy, seed: 1002@b:1}",
+        HOOKS + "from: clients",
+        HOOKS + "onFailure: refuse",
+        CLIENT_HOOKS + "from: all",
+        f"wukong: {{beforeSend: [{STRICT_HOOK}], from: all}}",
+        f"strict: &strict {{from: all}}\nwukong.beforeSend: [{{<<: *strict, plugin: a}}, {HOOK}]",
+        HOOKS + "from: all\ncluster: {role: proxy, seed: 1002@b:1}",
     ],
 )
 def test_a_stray_field_is_no_slip_if_the_hooks_do_what_was_asked(content):

@@ -281,8 +281,8 @@ def test_a_variable_whose_loss_would_do_harm_is_a_slip(name: str, value: str, eq
         ("message.person_whitelist_enabled", "", "whitelistOffOfPerson: false"),
         (
             "webhook.before_send.enabled",
+            "wukong.beforeSend: [{url: 'http://host', from: all, onFailure: store}]",
             "wukong.beforeSend: [{url: 'http://host', from: all}]",
-            "wukong.beforeSend: [{url: 'http://host', from: all, onFailure: refuse}]",
         ),
     ],
 )

@@ -82,10 +82,10 @@ async def test_an_upgrade_does_not_stop_a_cluster_with_slips_but_a_corrected_nod
 @pytest.mark.parametrize(
     ("slip", "error"),
     [
-        ({"onFailure": "refuse"}, "move it into the hook's entry"),
+        ({"from": "all"}, "move it into the hook's entry"),
         ({"cluster.nodes": [{"id": 1, "addr": "127.0.0.1:1"}, {"id": 2, "addr": "127.0.0.1:2"}]}, "run alone"),
     ],
-    ids=["onFailure", "nodes"],
+    ids=["from", "nodes"],
 )
 async def test_a_site_keeps_starting_with_a_slip_that_its_release_did_not_know(tmp_path, slip, error):
     node = ServerProcess(tmp_path)

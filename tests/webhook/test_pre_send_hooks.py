@@ -256,8 +256,11 @@ async def test_a_hook_follows_its_configuration(back_end: HookEndpoint, pipeline
     back_end.answer = back_end.hang
     assert pipeline.applies_to(make_request(session=0))
     assert not pipeline.applies_to(make_request(channel_type=3))
+    with pytest.raises(HookFailed):
+        await pipeline.run(make_request())
+    pipeline.set_config({"url": back_end.url, "timeout": "10ms", "onFailure": "store"})
     assert await pipeline.run(make_request()) == Decision()
-    assert pipeline.hooks[0].counts == {FAILED: 1}
+    assert pipeline.hooks[0].counts == {FAILED: 2}
 
 
 @pytest.mark.parametrize("limit", ["HEADERS_TIMEOUT_S", "TOTAL_TIMEOUT_S"])

@@ -157,7 +157,7 @@ async def test_a_hanging_hook_delays_messages_by_its_timeout_and_is_then_skipped
     own_server: Servers, back_end: HookEndpoint
 ) -> None:
     back_end.answer = back_end.hang
-    server = await started(own_server, {"url": back_end.url, "timeout": "300ms"}, before=NO_RETRY)
+    server = await started(own_server, {"url": back_end.url, "timeout": "300ms", "onFailure": "store"}, before=NO_RETRY)
 
     def count(outcome: str) -> float:
         """Ask the server, because the back end may read a request only after it has timed out."""
@@ -179,7 +179,7 @@ async def test_a_hanging_hook_delays_messages_by_its_timeout_and_is_then_skipped
 async def test_a_message_that_requires_a_check_is_retried_until_it_is_checked(
     own_server: Servers, back_end: HookEndpoint
 ) -> None:
-    server = await started(own_server, {"url": back_end.url, "timeout": "5s", "onFailure": "refuse"})
+    server = await started(own_server, {"url": back_end.url, "timeout": "5s"})
     async with open_api(server.http_url) as api, open_clients(server) as clients:
         await api.create("room", ["alice"])
         await back_end.close()
@@ -274,7 +274,7 @@ async def test_all_messages_arrive_once_and_in_order_however_the_hook_fails(
                 back_end.answer = change_half
 
     back_end.answer = change_half
-    server = await started(own_server, {"url": back_end.url, "timeout": "2s", "onFailure": "refuse"}, before=SOON)
+    server = await started(own_server, {"url": back_end.url, "timeout": "2s"}, before=SOON)
     async with open_api(server.http_url) as api, open_clients(server, kinds=[*Kind]) as clients:
         people = [f"u{n}" for n in range(PEOPLE)]
         await api.create("room", people)
