@@ -11,11 +11,10 @@ from prometheus_client import CollectorRegistry
 from tests.api.calls import OWN_TOKEN, Api
 from tests.support.stack import NODE_ID
 from wukong.api.access.audit_log import AuditLog
-from wukong.api.access.auth import AccountLogins, OperatorTokens
+from wukong.api.access.auth import GUEST_ACCOUNT, AccountLogins, OperatorTokens
 from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.options import ApiOptions
 from wukong.config import Account
-from wukong.config.keys import GUEST_ACCOUNT
 from wukong.console.manager import build_manager_app
 from wukong.util.clock import SystemClock
 

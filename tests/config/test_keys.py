@@ -34,7 +34,7 @@ def test_masked_settings_have_no_secrets_and_are_json() -> None:
         WK_MANAGERTOKEN="hunter2-manager",
         WK_BACKENDTOKEN="hunter2-back-end",
         WK_OLDBACKENDTOKEN="hunter2-old",
-        WK_JWT_SECRET="hunter2-jwt",
+        WK_JWT_SECRET="hunter2-jwt-secret",
         WK_CLUSTER_SECRET="hunter2-cluster-secret",
         WK_AUTH_USERS="boss:hunter2:*",
         WK_AUTH_MODERATORS="mia:hunter2",

@@ -244,7 +244,7 @@ def test_a_v3_list_without_other_nodes_is_no_slip(nodes, own_id):
 
 LONG_NAME = "A_VERY_LONG_NAME_OF_THE_SECRET_VARIABLE"
 SECRET_SETTINGS = {
-    **dict.fromkeys(["managerToken", "backendToken", "manager.readonlyToken", "cluster.secret", "jwt.secret"], "%s"),
+    **dict.fromkeys(["managerToken", "backendToken", "manager.readonlyToken", "cluster.secret"], "%s"),
     **dict.fromkeys(["wukong.tokenSecret", "wukong.webhookSecret"], "%s"),
     "auth.users": "ann:%s:*",
     "auth.moderators": "ann:%s",
@@ -266,7 +266,6 @@ def test_the_error_about_a_placeholder_explains_its_rotation(path):
         "backendToken": "oldBackendToken",
         "manager.readonlyToken": "manager.oldReadonlyToken",
         "cluster.secret": "cluster.oldSecret",
-        "jwt.secret": "jwt.oldSecret",
     }
     value = SECRET_SETTINGS[path] % f"${LONG_NAME}"
     [text] = slips_of(f"{path}: {json.dumps([value])}", DEFAULT_WK_MANAGERTOKEN=SECRET)
