@@ -9,7 +9,7 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in (
         ("RETRY_FIRST_S", 0.01),
         ("RETRY_LIMIT_S", 0.05),
-        ("LONE_ATTEMPTS_LIMIT_COUNT", 10_000),
+        ("OVERLOAD_ATTEMPTS_COUNT", 10_000),
         ("CHUNK_INTERVAL_S", 0),
         ("FAILING_NOTICE_S", 0),
     ):

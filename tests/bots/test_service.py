@@ -328,16 +328,15 @@ async def test_a_new_question_does_not_wait_for_the_next_try_of_a_refused_one(
         await env.until_said(CHAT, "helper: you said are you there?")
 
 
-async def test_a_question_is_not_repeated_for_ever(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "LONE_ATTEMPTS_LIMIT_COUNT", 7)
+async def test_a_question_is_kept_while_the_program_fails_on_all(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(service, "OVERLOAD_ATTEMPTS_COUNT", 7)
 
     async def answer(request: web.Request, question: dict[str, Any]) -> Answer:
-        return web.Response(status=500)
+        return web.Response(status=500) if len(program.questions) <= 40 else await echo(request, question)
 
     async with bot_environment(program := FakeProgram(answer)) as env:
-        await env.say(CHAT, "crash")
-        await until(lambda: env.bots.counts == {"failed": 1})
-        assert len(program.questions) == 7
+        await env.say(CHAT, "hello")
+        await env.until_said(CHAT, "helper: you said hello")
 
 
 async def test_after_an_outage_with_responses_a_chat_is_answered_in_order() -> None:
@@ -555,25 +554,14 @@ async def test_the_last_of_quick_leadership_changes_counts(caplog: pytest.LogCap
     assert caplog.messages == []
 
 
-async def test_over_the_limit_the_oldest_questions_are_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "SLOT_QUEUE_LIMIT_BYTES", 500)
-    async with bot_environment(program := FakeProgram(echo)) as env:
-        await program.leave()
-        for number in range(100):
-            await env.say(CHAT, str(number))
-        await until(lambda: env.bots.counts["dropped"] > 0)
-        assert env.bots.counts["dropped"] > 20, "one of four slots keeps four times the limit"
-
-
-async def test_the_stored_queue_is_limited_while_the_one_in_memory_is_full(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "SLOT_QUEUE_LIMIT_BYTES", 500)
+async def test_questions_beyond_the_limit_in_memory_wait_on_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(service, "WAITING_LIMIT_COUNT", 5)
     async with bot_environment(program := FakeProgram(echo)) as env:
         await program.leave()
-        for number in range(100):
+        for number in range(300):
             await env.say(CHAT, str(number))
-        await until(lambda: env.bots.counts["dropped"] > 0)
-        assert len(list_questions(env.node.state_of(CHAT.id), "helper", after_id=0, limit=100)) < 100
+        assert len(list_questions(env.node.state_of(CHAT.id), "helper", after_id=0, limit=1_000)) == 300
+        assert env.bots._bots["helper"].waiting_count < 110
 
 
 async def test_too_long_a_stream_is_finished_with_an_error(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -85,6 +85,7 @@ CHAPTERS = (
     "golden_v16_lists.json",
     "golden_v16_senders.json",
     "golden_v16_devices.json",
+    "golden_v16_queues.json",
 )
 
 
@@ -94,22 +95,14 @@ def _settings(version: int, log_format: int) -> Command:
     return commands.PutCopy(COPY_SETTINGS, 576460752303423523 + version, [], encode(settings))
 
 
-_DEVICES: list[Command] = [
-    commands.SetToken("dora", 0, b"shared", 0),
-    commands.SetToken("dora", 0, b"own", 1, device_id="phone"),
-    commands.OpenSession("dora", 1, 0, "tablet", b"shared"),
-    commands.OpenSession("dora", 2, 0, "phone", b"own"),
-    commands.QuitSession("dora", [0, 1], 2, 200, "bye"),
-    commands.OpenSession("dora", 3, 0, "phone", b"own"),
-    commands.CloseSession("dora", 3, "idle_timeout", "asleep"),
-    commands.QuitDevice("dora", [0, 1], "tablet", 1_700_000_100, 201, "lost"),
-    commands.QuitDevice("dora", [2], "desk"),
-    commands.SetToken("dora", 1, b"web", 0, device_id="tab"),
-    commands.OpenSession("dora", 4, 1, "tab", b"web"),
-    commands.QuitDevices("dora", [1], 202, "all"),
+_QUEUES: list[Command] = [
+    commands.OpenSession("dora", 5, 0, "tablet", b"shared"),
+    *(commands.AddDeadLetter(129, record_id, 5, "HTTP 500", None) for record_id in range(1, 60)),
+    commands.CountDroppedEvents(7),
+    commands.CountDroppedEvents(-3),
 ]
 
-NEW: list[list[Command]] = [[_settings(1, 16)], _DEVICES]
+NEW: list[list[Command]] = [[_settings(2, 16)], _QUEUES]
 
 
 def path(chapter: str) -> Path:

@@ -580,6 +580,10 @@ class Users(Reminders):
                 return Reply(message_seq=len(doomed))
         return Reply()
 
+    def _on_CountDroppedEvents(self, command: commands.CountDroppedEvents) -> Reply:
+        self.dropped_count = max(0, self.dropped_count + command.change)
+        return Reply()
+
     def _on_ReleaseDeadLetters(self, command: commands.ReleaseDeadLetters) -> Reply:
         if not self.knows(command.kind):
             return Reply(REFUSED)

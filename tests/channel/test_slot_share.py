@@ -18,11 +18,9 @@ from wukong.channel.commands import (
     ReportMessage,
     RestrictUser,
     SendMessage,
-    SetFollowers,
 )
 from wukong.channel.guards import records
 from wukong.channel.indexes import webhook_tail
-from wukong.channel.integrations import plugins
 from wukong.channel.schema.effects import ChatChanged
 from wukong.channel.schema.formats import SLOT_SHARE_FORMAT
 from wukong.channel.schema.ids import ChannelId
@@ -67,14 +65,9 @@ def test_guard_records_grow_with_the_share(case: Case, monkeypatch: pytest.Monke
     assert 20 * case.share - 10 < case.slot.state.change_records.weight <= 20 * case.share
 
 
-def test_the_queue_of_plugins_and_the_webhook_tail_grow_with_the_share(
-    case: Case, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(plugins, "MAX_RECORDS", 2)
+def test_the_webhook_tail_grows_with_the_share(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(webhook_tail, "IDS_LIMIT_COUNT", 2)
-    case.slot.do(SetFollowers(1, ["probe"]))
     send(case.slot, 40)
-    assert len(plugins.pending_channels(case.slot.state, "probe", after_id=0, limit=100)) == 2 * case.share
     assert len(case.slot.state.webhook_tail.rows) == 2 * case.share
 
 

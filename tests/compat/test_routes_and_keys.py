@@ -231,4 +231,4 @@ def test_a_file_with_every_key_causes_only_expected_warnings(server: ServerProce
 
 UNSERVED_KEYS = {each.partition(":")[0] for each in UNSUPPORTED_KEYS.values()}
 # Keys that get a safety warning, whichever server the file was written for.
-SAFETY_WARNINGS = {"managerToken", "auth.users", "jwt.secret", "webhook.msgNotifyEventRetryMaxCount"}
+SAFETY_WARNINGS = {"managerToken", "auth.users", "jwt.secret"}

@@ -82,7 +82,6 @@ SETTINGS: dict[str, tuple[str, str, object, object]] = {
     "webhook_on": ("WEBHOOK_GRPCADDR", "127.0.0.1:6979", False, True),
     "webhook_events": ("WEBHOOK_FOCUSEVENTS", "msg.offline a", [], ["msg.offline", "a"]),
     # per slot
-    "webhook_backlog_bytes": ("WUKONG_WEBHOOKBACKLOGBYTES", "1MiB", 67_108_864, 65_536),
     "slot_count": ("", "", 16, 16),
 }
 

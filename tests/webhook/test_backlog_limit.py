@@ -9,18 +9,14 @@ from tests.support.waiting import until
 from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
 from wukong.channel.schema.ids import ChannelId
-from wukong.webhook import backlog_limit
-
-SLOTS = 4
+from wukong.webhook import backlog_limit, dispatcher
 
 
 @pytest.mark.slow
 async def test_one_chat_may_fill_the_backlog_and_over_the_limit_the_oldest_events_are_dropped(
     make: Make, caplog: pytest.LogCaptureFixture
 ) -> None:
-    env = await make(main := FakeBackEnd(lambda event, data: False), count_per_push=5).start(
-        webhook_backlog_bytes=8_000 // SLOTS
-    )
+    env = await make(main := FakeBackEnd(lambda event, data: False), count_per_push=5, backlog_bytes=8_000).start()
     while env.sender.backlog_bytes() < 7_500:
         await env.send()
     kept = env.waiting
@@ -40,9 +36,7 @@ async def test_one_chat_may_fill_the_backlog_and_over_the_limit_the_oldest_event
 
 
 async def test_only_the_leader_of_the_oldest_events_drops_some(make: Make) -> None:
-    env = await make(FakeBackEnd(lambda event, data: False)).start(
-        webhook_events=[NOTIFY], webhook_backlog_bytes=1_000 // SLOTS
-    )
+    env = await make(FakeBackEnd(lambda event, data: False), backlog_bytes=1_000).start(webhook_events=[NOTIFY])
     old = env.node.slot("g")
     assert env.node.slot("h") != old
     await env.send()
@@ -71,6 +65,7 @@ async def test_over_the_limit_the_oldest_dead_letters_are_dropped(make: Make) ->
     await asyncio.sleep(0.05)
     assert 0 < env.sender.dead_letter_counts()[NOTIFY] == 30 - env.sender.totals.dropped[NOTIFY]
     assert (env.waiting, env.sender.totals.refused) == (0, {NOTIFY: 30}), "dropped events were queued again"
+    assert sum(state.slot_row.webhooks.dropped for state in env.node.states) == env.sender.totals.dropped[NOTIFY]
     assert main.seqs()
 
 
@@ -92,3 +87,23 @@ async def test_an_exception_does_not_end_the_task(make: Make, monkeypatch: pytes
     await asyncio.sleep(0.05)
     monkeypatch.setattr(backlog_limit.webhooks, "pending_ids", ids)
     await env.until_delivered()
+
+
+@pytest.mark.parametrize("chats_count", [1, 600])
+async def test_a_long_backlog_stays_on_disk_and_arrives_in_order(
+    make: Make, monkeypatch: pytest.MonkeyPatch, chats_count: int
+) -> None:
+    monkeypatch.setattr(dispatcher, "QUEUES_LIMIT", 20)
+    monkeypatch.setattr(dispatcher, "UNSENT_LIMIT_COUNT", 50)
+    env = await make(main := FakeBackEnd(lambda event, data: False)).start(webhook_events=[NOTIFY])
+    for number in range(600):
+        await env.send(ChannelId(2, f"chat{number % chats_count}"))
+    env.lead(False)
+    env.lead(True)
+    tries_count = len(main.tries)
+    await until(lambda: len(main.tries) > tries_count + 100)
+    queues = [queue for slot in env.sender._dispatchers[0]._slots.values() for queue in slot.queues.values()]
+    assert 0 < sum(queue.waiting_count + len(queue.in_flight) for queue in queues) <= 250
+    main.recover()
+    await env.until_delivered()
+    assert [item["message_seq"] for item in main.items(NOTIFY)] == [1 + n // chats_count for n in range(600)]

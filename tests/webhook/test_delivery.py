@@ -32,9 +32,7 @@ class Environment:
     def __init__(self) -> None:
         self.backend = FakeTransport()
         self.clock = FakeClock()
-        self.client = DeliveryClient(
-            self.backend, "msg.offline", secret="", retry_limit=0, clock=self.clock, totals=DeliveryTotals()
-        )
+        self.client = DeliveryClient(self.backend, "msg.offline", secret="", clock=self.clock, totals=DeliveryTotals())
 
     async def post(self, answer: Outcome, attempts: Attempts | None = None, *, times: int = 1) -> Attempts:
         attempts = attempts or Attempts()

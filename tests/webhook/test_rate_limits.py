@@ -98,8 +98,8 @@ def test_retry_after_is_respected_up_to_30_seconds(event: str) -> None:
 
 @pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
 @pytest.mark.parametrize("seconds", [5, 120])
-def test_status_429_for_all_events_uses_up_no_attempts(event: str, seconds: int) -> None:
-    site = LimitedSite(LimitedBackend(), event=event, retry_limit=2)
+def test_status_429_for_all_events_loses_no_event(event: str, seconds: int) -> None:
+    site = LimitedSite(LimitedBackend(), event=event)
     run_with_outage(site, 429, seconds, per_second=0.5)
 
 
@@ -154,12 +154,12 @@ def test_retry_after_is_respected_again_while_an_isolated_event_still_gets_429()
 @pytest.mark.parametrize("seed", seeds(range(1, 2)))
 @pytest.mark.parametrize("per_second", [0, 0.1, 5])
 @pytest.mark.parametrize("retry_after_s", [0, 1, 19, 3_600])
-@pytest.mark.parametrize(("event", "retry_limit"), [(NOTIFY, 0), (NOTIFY, 1), (OFFLINE_EVENT, 0)])
-def test_an_event_that_always_gets_429_delays_other_chats_by_less_than_a_minute_and_uses_none_of_their_attempts(
-    event: str, retry_limit: int, retry_after_s: int, per_second: float, seed: int
+@pytest.mark.parametrize("event", [NOTIFY, OFFLINE_EVENT])
+def test_an_event_that_always_gets_429_delays_other_chats_by_less_than_a_minute(
+    event: str, retry_after_s: int, per_second: float, seed: int
 ) -> None:
     backend = LimitedBackend(retry_after_s=retry_after_s, answer_s=0.5)
-    site = LimitedSite(backend, event=event, seed=seed, retry_limit=retry_limit)
+    site = LimitedSite(backend, event=event, seed=seed)
 
     async def work() -> None:
         for uid in site.random.sample(["odd", *(f"p{number}" for number in range(99))], 100):
@@ -170,8 +170,6 @@ def test_an_event_that_always_gets_429_delays_other_chats_by_less_than_a_minute_
     site.run(work)
     assert max(site.delays_s()) < 60
     assert max(site.delays_s(since=70), default=0) < 2, "once it is isolated, it causes no more pauses"
-    dropped_count = site.nodes[0].sender.totals.dropped.total()
-    assert dropped_count == retry_limit if per_second else dropped_count <= retry_limit
     assert not site.nodes[0].sender.totals.refused
 
 

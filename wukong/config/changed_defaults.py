@@ -42,3 +42,14 @@ def _agreed_settings(site: Site) -> Iterator[str]:
             "upgraded, even if you never adopted them. Run `wukong cluster settings` now, and correct the files if it "
             "lists a difference that you don't want"
         )
+
+
+@_change
+def _webhook_queues(site: Site) -> Iterator[str]:
+    limits = {"wukong.webhookBacklogBytes": "1GiB", "wukong.webhookRefusedBytes": "64MiB"}
+    for path, old_limit in limits.items() if site.config.webhook.on else ():
+        if not site.config.states(path):
+            yield (
+                f"{path}: events are no longer dropped above {old_limit}, so a long outage of the backend can fill the "
+                f"disk. To keep the limit, set this to {old_limit} on every node"
+            )

@@ -10,6 +10,7 @@ _IGNORED = """
     logger.traceOn logger.traceMaxMsgCount logger.loki.* auth.on auth.kind auth.superToken
     trace.serviceName trace.serviceHostName deliveryMsgPoolSize handlePoolSize goPool.* deliver.* reactor.*
     coreReactor.* streamCache.* poller.*
+    webhook.msgNotifyEventRetryMaxCount
 """
 # `x.*` stands for all keys below x.
 IGNORED_KEYS = tuple(_IGNORED.split())

@@ -35,6 +35,8 @@ from wukong.util.work_queue import TimeSlice
 log = logging.getLogger(__name__)
 
 BATCH_MESSAGES: Final = 100
+WAITING_LIMIT_COUNT: Final = 100_000
+"""Ids in the lanes of all slots. Later records wait on disk."""
 _READ_RECORDS: Final = 200
 _RETRY_S: Final = 0.5
 
@@ -79,7 +81,6 @@ class _Lane:
     slot: int
     progress: LaneProgress
     ids: array[int] = field(default_factory=lambda: array("Q"))
-    """An array, because the slot's queue may have millions."""
     has_grown: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -129,7 +130,9 @@ class MessageFeeder:
         node, slot, lanes, pace = self._node, slot_lanes.slot, slot_lanes.lanes, TimeSlice()
         while self._is_feeding(slot):
             after_id = slot_lanes.read_upto
-            found = plugins.pending_channels(node.states[slot], self._follower, after_id=after_id, limit=_READ_RECORDS)
+            has_room = sum([len(lane.ids) for lane in lanes]) < WAITING_LIMIT_COUNT // node.slot_count
+            limit = _READ_RECORDS if has_room else 0
+            found = plugins.pending_channels(node.states[slot], self._follower, after_id=after_id, limit=limit)
             for record_id, channel in found:
                 # The remainder is the same for all channels of the slot.
                 lane = lanes[slot_of(channel.id, node.slot_count * len(lanes)) // node.slot_count]
@@ -154,7 +157,7 @@ class MessageFeeder:
             slot_lanes.may_have_advanced.set()
 
     def _drop_passed(self, lane: _Lane) -> bool:
-        """Forget the records that are delivered, or that the log has dropped. Returns whether others wait."""
+        """Forget the records that are delivered, or that an operator has discarded. Returns whether others wait."""
         passed_id = plugins.passed_upto(self._node.states[lane.slot], self._follower)
         del lane.ids[: bisect_right(lane.ids, max(passed_id, lane.progress.delivered_id))]
         return bool(lane.ids)

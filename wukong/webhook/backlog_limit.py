@@ -1,4 +1,4 @@
-"""Enforces the size limits of the webhook backlog and of the dead letters by dropping the oldest events.
+"""Drops the oldest webhook events and dead letters, if the operator has limited their size.
 
 The limits apply to all slots together, but a command of the log sees one slot only. So the leader of each slot compares
 all slots, and drops events if its own has the oldest ones.
@@ -9,7 +9,7 @@ import logging
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 
-from wukong.channel.commands import AdvanceWebhooks, ReleaseDeadLetters
+from wukong.channel.commands import AdvanceWebhooks, CountDroppedEvents, ReleaseDeadLetters
 from wukong.channel.integrations import dead_letters, webhooks
 from wukong.channel.integrations.webhooks import EVENT_NAMES
 from wukong.errors import WukongError
@@ -36,7 +36,8 @@ class BacklogLimit:
     _totals: DeliveryTotals
     _log_throttle: LogThrottle
     has_back_end: bool
-    dead_letters_bytes: int
+    backlog_bytes: int | None
+    dead_letters_bytes: int | None
 
     async def run(self) -> None:
         """Check the webhook backlog and the dead letters once a second, and drop the excess, until cancelled."""
@@ -44,8 +45,10 @@ class BacklogLimit:
             await asyncio.sleep(CHECK_INTERVAL_S)
             try:
                 await self._drop_disabled()
-                await self._drop_backlog()
-                await self._drop_dead_letters()
+                if self.backlog_bytes is not None:
+                    await self._drop_backlog(self.backlog_bytes)
+                if self.dead_letters_bytes is not None:
+                    await self._drop_dead_letters(self.dead_letters_bytes)
             except WukongError:
                 pass  # a slot without a leader; the next round tries again
             except Exception:
@@ -64,10 +67,8 @@ class BacklogLimit:
             if count:
                 log.info("slot %d: dropped %d webhook events, because no back end is configured any more", slot, count)
 
-    async def _drop_backlog(self) -> None:
-        # The stored setting is the share of one slot.
-        limit_bytes = self._node.states[0].settings.webhook_backlog_bytes * self._node.slot_count
-        if not 0 < limit_bytes < self._backlog_bytes():
+    async def _drop_backlog(self, limit_bytes: int) -> None:
+        if self._backlog_bytes() <= limit_bytes:
             return
         while (surplus_bytes := self._backlog_bytes() - limit_bytes * (1 - DROP_SHARE)) > 0:
             backlogs = [(webhooks.backlog(state), slot) for slot, state in enumerate(self._node.states)]
@@ -98,9 +99,9 @@ class BacklogLimit:
                 dropped += dropped_of_kind
         return dropped
 
-    async def _drop_dead_letters(self) -> None:
+    async def _drop_dead_letters(self, limit_bytes: int) -> None:
         states = self._node.states
-        while sum(dead_letters.dead_letter_count(state).bytes for state in states) > self.dead_letters_bytes:
+        while sum(dead_letters.dead_letter_count(state).bytes for state in states) > limit_bytes:
             heads = [
                 (found[0].record.at_ms, slot, kind, [each.id for each in found])
                 for slot, state in enumerate(states)
@@ -110,8 +111,10 @@ class BacklogLimit:
             _, slot, kind, ids = min(heads)
             if slot not in self._led_slots:
                 return
-            await self._node.execute(slot, ReleaseDeadLetters(kind, ids, False))
-            self._totals.dropped[EVENT_NAMES[kind]] += len(ids)
+            reply = await self._node.execute(slot, ReleaseDeadLetters(kind, ids, False))
+            self._totals.dropped[EVENT_NAMES[kind]] += reply.count
+            if states[slot].settings.format >= CountDroppedEvents.since_format:
+                await self._node.execute(slot, CountDroppedEvents(reply.count))
             if self._log_throttle("refused"):
                 log.error(
                     "dropping the oldest webhook events that the backend refused, because their total size exceeds "

@@ -46,3 +46,12 @@ def test_above_the_limit_the_oldest_are_dropped() -> None:
     assert aside(slot, OFFLINE, 5, 0) == 3
     assert (dead_letter_count(slot.state).events, dead_letter_count(slot.state).bytes) == ([0] * 8, 0)
     assert backlog(slot.state).dropped == 7
+
+
+def test_from_format_16_on_there_need_not_be_a_limit() -> None:
+    for log_format, expected in ((15, []), (16, [(1, "a")])):
+        slot = Slot(webhook_on=True, format=log_format)
+        slot.do(PutChannel(GROUP, None, ["alice", "bob"]))
+        send(slot, "a")
+        slot.do(AddDeadLetter(NOTIFY, 1, 5, "HTTP 400", None))
+        assert kept(slot, NOTIFY) == expected

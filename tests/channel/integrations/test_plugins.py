@@ -2,6 +2,7 @@
 
 from random import Random, getrandbits
 
+import msgspec
 import pytest
 
 from tests.channel.slot import Slot
@@ -130,11 +131,15 @@ def test_deleted_messages_are_skipped(slot: Slot) -> None:
     assert pending_texts(slot, "0 a") == ["gone", "two"]
 
 
-def test_records_for_a_plugin_that_stays_down_are_limited(slot: Slot, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(("log_format", "kept"), [(15, "efg"), (16, "abcdefg")])
+def test_only_old_formats_limit_the_records_for_a_plugin_that_stays_down(
+    slot: Slot, monkeypatch: pytest.MonkeyPatch, log_format: int, kept: str
+) -> None:
     monkeypatch.setattr(plugins, "MAX_RECORDS", 3)
+    slot.state.settings = msgspec.structs.replace(slot.state.settings, format=log_format)
     slot.do(SetFollowers(1, ["0 a"]))
     send(slot, *"abcdefg")
-    assert (rows(slot), pending_texts(slot, "0 a")) == (3, ["e", "f", "g"])
+    assert (rows(slot), pending_texts(slot, "0 a")) == (len(kept), list(kept))
 
 
 def test_the_table_is_limited(slot: Slot, monkeypatch: pytest.MonkeyPatch) -> None:

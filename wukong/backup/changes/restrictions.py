@@ -31,7 +31,7 @@ HARMLESS_COMMANDS: Final[frozenset[type[commands.Command]]] = frozenset((
     commands.ReportMessage, commands.DismissReports,
     commands.AdvanceWebhooks, commands.RecordOnlineRecipients, commands.AddOfflineEvent, commands.AddUnreadEvents,
     commands.StartReminder, commands.FinishReminder, commands.SuspendReminders,
-    commands.AddDeadLetter, commands.ReleaseDeadLetters, commands.DiscardQuestions,
+    commands.AddDeadLetter, commands.ReleaseDeadLetters, commands.DiscardQuestions, commands.CountDroppedEvents,
     commands.SetFollowers, commands.AdvanceFollower, commands.CountReport, commands.CountUpload,
     # A restore ends all sessions, and forms a new cluster.
     commands.OpenSession, commands.CloseSession, commands.DeleteEndedSessions,
