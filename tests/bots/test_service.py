@@ -307,7 +307,9 @@ async def test_refused_questions_do_not_silence_their_chat(status: int) -> None:
     async with bot_environment(FakeProgram(answer)) as env:
         for words in ("crash", "crash", "one", "two"):
             await env.say(CHAT, words)
-        await env.until_said(CHAT, "alice: two", "helper: you said one", "helper: you said two")
+        await until(lambda: env.bots.counts["answered"] == 2)
+        answers = [text for text in env.texts(CHAT) if text.startswith("helper: you")]
+        assert answers == ["helper: you said one", "helper: you said two"]
 
 
 @pytest.mark.parametrize("status", [500, 503])
