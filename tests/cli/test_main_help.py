@@ -151,7 +151,7 @@ def test_no_command_takes_another_servers_200_for_success(
                 options += ["--tcp", server.tcp] * ("--tcp" in verb.examples[0])
                 result = wukong(*split_arguments(verb.examples[0].replace("/backups", ".")), *options, text="a line\n")
                 assert (result.exit_code, server.url in result.stderr) == (3, True), f"{verb.name}: {result.output}"
-        result = wukong("import", "--from", server.url, "--to", server.url, "--users", "uids.txt")
+        result = wukong("import", "--from", server.url, "--to", server.url, "--users", "uids.txt", "--yes")
         assert (result.exit_code, "check that --from leads" in result.stderr) == (3, True)
 
 

@@ -115,7 +115,7 @@ def test_import_is_resumed(on_node: RunWukong, users: Path, tmp_path: Path) -> N
         ((), 2, "specify --users or --channels"),
         (("--users", "MISSING"), 2, "does not exist"),
         (("--channels", "BAD"), 2, "line 1"),
-        (("--users", "USERS"), 3, "Is the old server running? Check its address in --from"),
+        (("--users", "USERS", "--yes"), 3, "Is the old server running? Check its address in --from"),
     ],
 )
 def test_errors_are_explained(
@@ -137,9 +137,9 @@ def test_errors_are_explained(
 
 
 @pytest.mark.parametrize("token", [[], ["--from-token", "wrong"]])
-def test_missing_token_of_the_old_server(wukong: RunWukong, users: Path, token: list[str]) -> None:
+def test_missing_token_of_the_old_server(on_node: RunWukong, users: Path, token: list[str]) -> None:
     with serving(a_group()[0], token="old-secret") as url:
-        result = wukong("import", "--from", url, "--users", str(users), *token)
+        result = on_node("import", "--from", url, "--users", str(users), *token)
     assert (result.exit_code, "with --from-token" in result.stderr) == (1, True), result.output
     assert " --token" not in result.stderr
 
@@ -200,6 +200,26 @@ def test_an_import_that_is_repeated_after_the_switch_asks_first(
         assert uid not in on_node("channel", "members", group).stdout
         on_node(*arguments, text="y\n")
         assert uid in on_node("channel", "members", group).stdout
+
+
+def test_an_import_with_a_new_resume_directory_does_not_undo_an_erasure(
+    starts_server: None, wukong: RunWukong, users: Path, tmp_path: Path
+) -> None:
+    data, group, uid = a_group()
+    server = ServerProcess(tmp_path / "server")
+    server.start()
+    try:
+        with serving(data) as url:
+            arguments, api = ("import", "--from", url, "--to", server.http_url, "--users", users), server.http_url
+            for name in ("first", "second"):
+                assert wukong(*arguments, "--resume", tmp_path / name).exit_code == 0
+            assert wukong("erase", uid, "--forget", "--yes", "--api", api).exit_code == 0
+            for options in ([], ["--resume", tmp_path / "third"]):
+                result = wukong(*arguments, *options)
+                assert result.exit_code == 2 and "users were erased" in result.stderr and "--yes" in result.stderr
+            assert uid not in wukong("channel", "members", group, "--api", api).stdout
+    finally:
+        server.stop()
 
 
 def test_restored_messages_are_equal_again(

@@ -159,7 +159,7 @@ async def test_a_procedure_ends_access_and_stored_tokens_and_links_do_not_return
 async def test_no_token_creates_a_deleted_account_again(person: Person) -> None:
     [block] = blocks_under("An account is deleted")
     await run_commands(person, block)
-    assert await person.remaining_access() == TABLE["`/user/erase`"] | {"Signed token": "No"}
+    assert await person.remaining_access() == TABLE["`/user/erase`"]
 
 
 @pytest.mark.parametrize("path", ["/channel/info", "/channel"])

@@ -52,7 +52,7 @@ class DeviceLogouts:
 
     async def quit_device(self, uid: str, flags: list[int], device_id: str, reason: int, text: str) -> str:
         """End the sessions and tokens of one device id. Returns the response's hint."""
-        cutoff_s = next_cutoff(self._slots) if self._accepts_signed_tokens() else 0
+        cutoff_s = await next_cutoff(self._slots, uid) if self._accepts_signed_tokens() else 0
         command = QuitDevice(uid, flags, device_id, cutoff_s, reason, text)
         reply = await self._slots.execute(uid, command)
         if reply.count:

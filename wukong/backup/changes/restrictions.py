@@ -102,6 +102,7 @@ class Restrictions:
                 self._switch(Change("deleted_file", name=file_id))
             case commands.ForgetUser(uid):
                 self._switch(Change("forgotten", uid))
+                self.changes.lift(Change("revocation", uid))  # forgetting the user again includes it
             case _:
                 return False
         return True
