@@ -12,6 +12,7 @@ Faults = dict[int, dict[str, Any] | None]
 DAMAGED = {"is_intact": False}
 NOT_SERVING = {"is_serving": False}
 NO_WEBHOOK = {"webhooks": {"main": False}}
+NO_ADDRESS = {"webhooks": {}, "lacks_webhook": True}
 
 
 def reaches(*nodes: int) -> dict[str, Any]:
@@ -61,6 +62,9 @@ CASES: dict[str, tuple[Faults, set[int], bool]] = {
     "all are damaged": (dict.fromkeys((1, 2, 3), DAMAGED), set(), False),
     "not serving": ({1: NOT_SERVING, 2: DAMAGED, 3: NO_WEBHOOK}, {3}, True),
     "no webhook": ({1: NO_WEBHOOK, 2: NO_WEBHOOK}, {3}, True),
+    "no webhook address": ({1: NO_ADDRESS, 2: NO_ADDRESS}, {3}, True),
+    "peer has no webhook address": ({2: NO_ADDRESS}, {3}, False),
+    "no node has a webhook address": (dict.fromkeys((1, 2, 3), NO_ADDRESS), {2, 3}, False),
     "webhook is down for all": (dict.fromkeys((1, 2, 3), NO_WEBHOOK), {2, 3}, False),
     "peer has not checked the webhook": ({1: NO_WEBHOOK, 2: NO_WEBHOOK, 3: {"webhooks": {}}}, {2, 3}, False),
     "second webhook is down for all": (

@@ -31,13 +31,13 @@ def kill_when_raised(count: int) -> str:
     With 0, the log has only the decision to raise the format."""
     return f"""{changed("wukong.node.copy_propagator.MAX_COPIES_IN_FLIGHT", 1)}
 import os, signal
-from wukong.channel.copies import _decided_settings
+from wukong.channel.copies import decided_settings
 from wukong.channel.schema.rows import decode_settings
 from wukong.node.node import Node
 
 def apply_and_kill(node, entries, apply=Node.apply):
     apply(node, entries)
-    is_decided, value = _decided_settings(node.states[0])
+    is_decided, value = decided_settings(node.states[0])
     raised = sum(state.settings.format == {OLDEST_SERVED_FORMAT} for state in node.states)
     if is_decided and decode_settings(value).format == {OLDEST_SERVED_FORMAT} and raised >= {count}:
         print("killed with", raised, "of", len(node.states), "slots raised", flush=True)

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from wukong.channel.copies import _create_conversation, _decided_settings, datasource_uids, system_uids
+from wukong.channel.copies import _create_conversation, datasource_uids, decided_settings, system_uids
 from wukong.channel.permissions import PAIR_ALLOWED, PAIR_DENIED, restrictions_of
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.ids import ChannelId, peer_of, person_id, slot_of
@@ -99,7 +99,7 @@ def _expected(states: list[State]) -> tuple[Copies, list[dict[bytes, int]]]:
     common[row_keys.SYSTEM_UIDS_COPY] = list(dict.fromkeys([*system_uids(states[0]), *datasource_uids(states[0])]))
     # Settings have no original: the newest copy counts, even if it is still in the outbox.
     rows = [row for state in states if (row := state.get(row_keys.SETTINGS_COPY)) is not None]
-    common[row_keys.SETTINGS_COPY] = max([_decided_settings(states[0]), *map(decode_copy, rows)])[1]
+    common[row_keys.SETTINGS_COPY] = max([decided_settings(states[0]), *map(decode_copy, rows)])[1]
     pairs: list[dict[bytes, int]] = [{} for _ in states]
     for state in states:
         for key, row in _scan(state, row_keys.HEAD + bytes((PERSON,))):

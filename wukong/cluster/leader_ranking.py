@@ -26,6 +26,8 @@ class Fitness(msgspec.Struct, frozen=True, kw_only=True):
     is_serving: bool
     webhooks: dict[str, bool] = {}
     """Whether it can connect to each of its webhooks, by the name of the setting."""
+    lacks_webhook: bool = False
+    """The cluster collects webhook events, but the node has no address to send them to."""
 
 
 class Rank(NamedTuple):
@@ -109,11 +111,13 @@ class LeaderRanking:
 
     def _find_lasting_rank(self, node: int) -> tuple[Rank, float]:
         report, now = self._reports[node], self._now
+        lacks_webhook = report.lacks_webhook and not all(each.lacks_webhook for each in self._reports.values())
         rank = Rank(
             has_all_links=all(now - since < CUT_LINK_AFTER_S for since in self._missing_links[node].values()),
             is_intact=report.is_intact,
             is_serving=report.is_serving,
-            reaches_webhooks=all(now - since < WEBHOOK_AFTER_S for since in self._missing_webhooks[node].values()),
+            reaches_webhooks=not lacks_webhook
+            and all(now - since < WEBHOOK_AFTER_S for since in self._missing_webhooks[node].values()),
         )
         previous, since = self._lasting.get(node, (rank, now))
         return rank, since if rank == previous else now
@@ -122,7 +126,8 @@ class LeaderRanking:
         rank, _ = self._lasting[node]
         if node != self._node_id:
             return rank._replace(
-                has_all_links=not self._missing_links[node], reaches_webhooks=not self._missing_webhooks[node]
+                has_all_links=not self._missing_links[node],
+                reaches_webhooks=rank.reaches_webhooks and not self._missing_webhooks[node],
             )
         # Whether a node with a cut link serves depends on who leads, so it must not decide who leads.
         return rank._replace(is_serving=rank.is_serving or not rank.has_all_links)

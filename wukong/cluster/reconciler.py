@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from wukong.channel.cluster.nodes import node_table
 from wukong.cluster.led_slots import LedSlots
 from wukong.cluster.peers import Peers
 from wukong.cluster.proposer import Proposer
@@ -34,3 +35,8 @@ class Reconciler:
     def _members_of_all_slots(self) -> set[Member]:
         """The members (node, disk, voter) that at least one slot's log on this node lists."""
         return {member for slot in range(self._groups.group_count) for member in self._groups.members(slot)}
+
+    def _nodes(self) -> set[int]:
+        """Ids of all nodes of the cluster: members of any slot, and those in the node table."""
+        members = {member.node for member in self._members_of_all_slots()}
+        return members | node_table(self._replica.states[0]).keys() | {self._peers.node_id}

@@ -503,6 +503,10 @@ NODE_CASES = {
             )
         ],
     ),
+    "a protection that only other nodes have": (
+        NodeMetrics(lacks_protections=["wukong.beforeSend"]),
+        ["warning the configuration of node 7 lacks settings that other nodes have: wukong.beforeSend"],
+    ),
     "a slip in the configuration": (
         NodeMetrics(has_unsafe_config=True),
         ["warning a mistake in the configuration of node 7 leaves a protection off"],

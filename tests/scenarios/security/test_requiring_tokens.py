@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.scenarios.conftest import open_clients
-from tests.scenarios.operation.manual import blocks_under, run_on
+from tests.scenarios.operation.manual import run_on
 from tests.support.cluster import ClusterProcesses, merged, running_cluster
 from tests.support.http import open_api
 from tests.support.wire import CallFailed, Kind, LoginRefused
@@ -24,7 +24,7 @@ WARNING = "may accept clients without a valid token"
 
 async def check_logins(cluster: ClusterProcesses) -> None:
     async with open_clients() as clients:
-        for server, kind in product(cluster.all, Kind):
+        for server, kind in product([*cluster.running, *cluster.fronts], Kind):
             with pytest.raises(LoginRefused, match=r"reason 2$"):
                 await clients.connect("ann", kind, to=server, token="made up")
             stored = await clients.connect("ann", kind, to=server, token="stored")
@@ -39,13 +39,17 @@ async def check_logins(cluster: ClusterProcesses) -> None:
 @pytest.mark.cluster
 async def test_nodes_workers_and_fronts_check_tokens_before_and_after_the_adoption(tmp_path: Path) -> None:
     settings = {"wukong": {"slotCount": 2, "searchOn": False}}
-    with running_cluster(tmp_path, 2, settings, secret=SECRET, fronts=1, proxied=False) as cluster:
+    with running_cluster(tmp_path, 3, settings, secret=SECRET, fronts=1, proxied=False) as cluster:
         async with open_api(cluster.http_url) as api:
             await api.post("/user/token", {"uid": "ann", "token": "stored"})
         cluster.kill()
-        for workers, node in enumerate(cluster):
-            node.settings = merged(merged(node.settings, PRODUCTION), {"wukong": {"workers": workers}})
-        await asyncio.to_thread(cluster.start)
+        for node in cluster:
+            node.settings = merged(merged(node.settings, PRODUCTION), {"wukong": {"workers": int(node.node_id == 2)}})
+        # The cluster adopts nothing while node 3 is down.
+        for process in (started := [cluster[1], cluster[2], *cluster.fronts]):
+            process.launch()
+        await asyncio.to_thread(cluster.wait_healthy, nodes=started)
+        await asyncio.to_thread(cluster[2].wait_workers)
         await check_logins(cluster)
         async with open_api(cluster.http_url) as api:
             assert (await api.post("/import/tokens", {"tokens": []}))["checked"]
@@ -54,8 +58,7 @@ async def test_nodes_workers_and_fronts_check_tokens_before_and_after_the_adopti
         for text in (status, cluster[1].log_path.read_text()):
             assert "issue tokens to your users" in text and "or set tokenAuthOn: false" in text
 
-        [block] = blocks_under("Require tokens in an existing cluster")
-        for command in block.splitlines():
-            assert "token_auth_on" in await asyncio.to_thread(run_on, cluster[1], command)
+        await asyncio.to_thread(cluster.start)
+        assert cluster[3].ask("/cluster/status")["settings_differ"] == []
         await check_logins(cluster)
     assert cluster.complaints() == []

@@ -1,0 +1,91 @@
+"""Decides which of the cluster's settings a node's configuration may change without an operator's `adopt`.
+
+An omitted key stands for its default, unless that would end a protection. There is no I/O here.
+"""
+
+from collections.abc import Iterable, Iterator
+from typing import Any, Self
+
+import msgspec
+
+from wukong.channel.integrations import webhooks
+from wukong.channel.schema.rows import Settings
+from wukong.config import Config, cluster_settings
+from wukong.config.keys import CLUSTER_SETTING_PATHS
+
+Changes = dict[str, Any]  # any: the values of `Settings` by their field names
+
+
+class ConfiguredSettings(msgspec.Struct, frozen=True):
+    """The cluster's settings as one node's configuration has them. The field names are sent to other nodes."""
+
+    values: Settings
+    omitted: tuple[str, ...] = ()
+    """The fields of `values` that the configuration doesn't state."""
+
+    @classmethod
+    def of(cls, config: Config, slot_count: int) -> Self:
+        # `tokenAuthOn: yes` is read as false, which nobody has asked for.
+        stated = config.stated_paths - {slip.key_path for slip in config.slips}
+        omitted = [name for name, paths in CLUSTER_SETTING_PATHS.items() if stated.isdisjoint(paths.split(" or "))]
+        return cls(msgspec.convert(cluster_settings(config, slot_count), Settings), tuple(omitted))
+
+    def differences(self, stored: Settings) -> Changes:
+        """This configuration's values where they differ from the stored ones."""
+        own = {name: getattr(self.values, name) for name in CLUSTER_SETTING_PATHS}
+        return {name: value for name, value in own.items() if value != getattr(stored, name)}
+
+    def changes(self, stored: Settings) -> Changes:
+        """The differences that take effect by themselves."""
+        kept = set(self.omitted_protections(stored))
+        # A default must not lock out the users of data that has run without tokens either.
+        kept |= {"token_auth_on"}.intersection(self.omitted)
+        return {name: value for name, value in self.differences(stored).items() if name not in kept}
+
+    def omitted_protections(self, other: Settings) -> Changes:
+        """The values of `other` that protect more than the defaults of the keys that this configuration omits."""
+        return {name: getattr(other, name) for name in self._find_weaker(other) if name in self.omitted}
+
+    def _find_weaker(self, other: Settings) -> Iterator[str]:
+        own = self.values
+        keeps_webhook = own.webhook_on or "webhook_on" in self.omitted
+        own_events = msgspec.structs.replace(other, webhook_events=own.webhook_events)
+        loses_events = any(
+            webhooks.is_enabled(other, kind) and not webhooks.is_enabled(own_events, kind)
+            for kind in webhooks.EVENT_NAMES
+        )
+        if keeps_webhook and loses_events:
+            yield "webhook_events"
+        if own.whitelist_off_of_person and not other.whitelist_off_of_person:
+            yield "whitelist_off_of_person"
+        if other.api_version == 3 != own.api_version:
+            yield "api_version"
+        for name in ("token_auth_on", "webhook_on", "idempotency_retention_ms", "no_persist_idempotency_retention_ms"):
+            if getattr(own, name) < getattr(other, name):
+                yield name
+
+
+def find_agreed_changes(stored: Settings, own: ConfiguredSettings, others: Iterable[ConfiguredSettings]) -> Changes:
+    """Return the changes of the stored settings that all of these configurations ask for."""
+    agreed = own.changes(stored)
+    for other in others if agreed else ():
+        wanted = other.changes(stored).items()
+        agreed = {name: value for name, value in agreed.items() if (name, value) in wanted}
+    return agreed
+
+
+def node_protections(config: Config) -> tuple[str, ...]:
+    """Return the keys of the protections that a node has. The cluster doesn't store these, so every node needs them."""
+    wukong = config.wukong
+    protections = {
+        "managerToken": config.manager_token,
+        "wukong.beforeSend": wukong.pre_send_hooks,
+        "wukong.clientChannelTypes": wukong.client_channel_types is not None,
+        "wukong.retentionMaxAge": wukong.retention_max_age_ms,
+        "wukong.sendsPerSecond": wukong.sends_per_second,
+        "wukong.tokenAudience": wukong.token_audiences,
+        "wukong.webhookSecret": wukong.webhook_secret,
+        "webhook.secret": config.webhook.v3_secret,
+        "agent.webhook.httpAddr": config.agent.webhook_http_addr,
+    }
+    return tuple(key for key, value in protections.items() if value)
