@@ -9,6 +9,7 @@ from typing import Any, Self
 import msgspec
 
 from wukong.channel.integrations import webhooks
+from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings
 from wukong.config import Config, cluster_settings
 from wukong.config.keys import CLUSTER_SETTING_PATHS
@@ -49,12 +50,7 @@ class ConfiguredSettings(msgspec.Struct, frozen=True):
     def _find_weaker(self, other: Settings) -> Iterator[str]:
         own = self.values
         keeps_webhook = own.webhook_on or "webhook_on" in self.omitted
-        own_events = msgspec.structs.replace(other, webhook_events=own.webhook_events)
-        loses_events = any(
-            webhooks.is_enabled(other, kind) and not webhooks.is_enabled(own_events, kind)
-            for kind in webhooks.EVENT_NAMES
-        )
-        if keeps_webhook and loses_events:
+        if keeps_webhook and other.webhook_on and _enabled_events(other) - _enabled_events(own):
             yield "webhook_events"
         if own.whitelist_off_of_person and not other.whitelist_off_of_person:
             yield "whitelist_off_of_person"
@@ -63,6 +59,11 @@ class ConfiguredSettings(msgspec.Struct, frozen=True):
         for name in ("token_auth_on", "webhook_on", "idempotency_retention_ms", "no_persist_idempotency_retention_ms"):
             if getattr(own, name) < getattr(other, name):
                 yield name
+
+
+def _enabled_events(settings: Settings) -> set[int]:
+    settings = msgspec.structs.replace(settings, webhook_on=True, format=NEWEST_FORMAT)
+    return {kind for kind in webhooks.EVENT_NAMES if webhooks.is_enabled(settings, kind)}
 
 
 def find_agreed_changes(stored: Settings, own: ConfiguredSettings, others: Iterable[ConfiguredSettings]) -> Changes:

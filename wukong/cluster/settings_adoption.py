@@ -32,7 +32,7 @@ class SettingsAdoption(Reconciler):
             return
         if decided_settings(state)[0] != settings_version(state):
             return  # an earlier change is still being copied
-        settings = msgspec.structs.replace(state.settings, **changes, slot_count=self._replica.slot_count)
+        settings = msgspec.structs.replace(state.settings, **changes, slot_count=len(self._replica.states))
         command = PutSettings(msgspec.msgpack.encode(settings))
         if self._proposer.propose("settings", 0, command, pause_s=_RETRY_INTERVAL_S):
             log.info("the cluster adopts the settings that all nodes now have: %s", ", ".join(changes))
