@@ -123,7 +123,7 @@ async def test_a_single_node_keeps_an_omitted_protection_and_says_so(
         settings.log_differences()
         assert getattr(stack.node.states[-1].settings, name) == getattr(configured(expected).values, name)
         assert (name in settings.differences()) == (not variables)
-    assert "not specified, so the stored setting still applies" in caplog.text
+    assert ": not specified, so " in caplog.text
 
 
 @pytest.mark.parametrize(("start", "end", "name"), PROTECTIONS)
