@@ -292,10 +292,10 @@ groups:
 
       - alert: ClockJumped
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="clock_jumped"}) > 0
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
-          summary: "the clock of {{ $labels.of }} has jumped ahead by over a day, or the node was inactive for that long"
-          what: "If the clock is wrong, correct it within the hour, or messages and files are deleted too early. See docs/troubleshooting.md, A clock that jumps."
+          summary: "the clock of {{ $labels.of }} has jumped ahead, or the node was inactive for that long"
+          what: "If the clock is wrong, correct it. If it is right, run `wukong retention confirm-clock`, so that old data is deleted on time. See docs/troubleshooting.md, A clock that jumps."
 
       - alert: CommandsPileUp
         expr: wukong_commands_in_flight > 6000

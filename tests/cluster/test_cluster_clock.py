@@ -2,7 +2,7 @@
 
 import pytest
 
-from wukong.cluster.cluster_clock import DELETION_PAUSE_S, ClockJumpGuard, ClusterClock
+from wukong.cluster.cluster_clock import ClusterClock
 
 DAY_MS = 86_400_000
 
@@ -103,15 +103,3 @@ def test_removed_nodes_do_not_count() -> None:
         clocks.record_peer_time(node, wall.ms - DAY_MS, -DAY_MS)
     clocks.remove_peer(3)
     assert clocks.offset_ms == 0
-
-
-@pytest.mark.parametrize("is_at_start", [False, True])
-@pytest.mark.parametrize(("jump_ms", "pauses"), [(DAY_MS + 1, True), (DAY_MS, False), (-5 * DAY_MS, False)])
-def test_a_jump_ahead_by_over_a_day_pauses_deletion_for_an_hour(is_at_start: bool, jump_ms: int, pauses: bool) -> None:
-    wall = Wall()
-    guard = ClockJumpGuard(wall, jump_ms if is_at_start else 0)
-    wall.ms += 0 if is_at_start else jump_ms
-    for passed_s, is_paused in ((0, pauses), (DELETION_PAUSE_S - 1, pauses), (1, False), (1_000_000, False)):
-        wall.ms += 1000 * passed_s
-        wall.monotonic_s += passed_s
-        assert guard.check() == is_paused

@@ -14,15 +14,21 @@ class FakeClock:
 
     def __init__(self) -> None:
         self.ms: float = START_MS
+        self._jumped_ms = 0
 
     def advance(self, seconds: float) -> None:
         self.ms += seconds * 1000
+
+    def jump(self, ms: int) -> None:
+        """Set the wall clock, while no time passes."""
+        self.ms += ms
+        self._jumped_ms += ms
 
     def now_ms(self) -> int:
         return round(self.ms)
 
     def monotonic(self) -> float:
-        return 100 + (self.ms - START_MS) / 1000
+        return 100 + (self.ms - self._jumped_ms - START_MS) / 1000
 
 
 class SteadyClock(SystemClock):

@@ -35,6 +35,7 @@ from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.schema.rows import decode_settings
 from wukong.errors import DataError
 from wukong.node.archive.files import ReadOnlyArchiveFiles
+from wukong.store.clock_file import encode_jumps, read_clock_file
 
 _ADVICE: Final = (
     'Nothing was saved. Keep the data directory, and see "If the log can\'t be saved" in docs/damaged-data.md'
@@ -79,6 +80,7 @@ def back_up_log(directory: Path, folder: Path, progress: ProgressCallback = lamb
                 entries=base.manifest.entries,
                 began_ms=base.manifest.began_ms,
                 at_ms=now_ms,
+                clock=encode_jumps(read_clock_file(disk.path)),
                 files=plan_files(store, are_wanted=False, earlier=earlier) if store else None,
             )
             manifest = _complete_from_entries(Backup(target, manifest), base.manifest, branch)

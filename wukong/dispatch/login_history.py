@@ -22,6 +22,7 @@ from wukong.dispatch.session_registry import LocalSession
 from wukong.limits import DAY_MS, MIB, SECOND_MS
 from wukong.store.own_files import LOGIN_FILE
 from wukong.util import paths
+from wukong.util.aging import Aging
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.process import sync_file_data
@@ -127,6 +128,8 @@ class LoginHistory(LoginRecorder):
         self.collect_from_workers: Callable[[], Awaitable[None]] | None = None
         self._directory = directory
         self._retention_ms = retention_ms
+        self.aging = Aging.trusting(clock.now_ms)
+        """A node's core replaces it."""
         # Built when the first user is forgotten, so that logins cost nothing more. About 3% of the files' size.
         self._blocks: dict[Path, list[_Block]] = {}
         self._write_lock = asyncio.Lock()
@@ -157,12 +160,12 @@ class LoginHistory(LoginRecorder):
             if not (lines := self.pop_lines()):
                 return
             try:
-                await asyncio.to_thread(self._write, lines, self._clock.now_ms())
+                await asyncio.to_thread(self._write, lines, self._clock.now_ms(), self.aging.largest_doubt_ms())
             except OSError as error:
                 if self._log_throttle():
                     log.warning("the login history cannot be written to %s: %s", self._directory, error.strerror)
 
-    def _write(self, lines: list[bytes], now_ms: int) -> None:
+    def _write(self, lines: list[bytes], now_ms: int, doubt_ms: int) -> None:
         files = self._files()
         newest = files[-1] if files else None
         if newest is None or newest.stat().st_size >= FILE_LIMIT_BYTES or now_ms - int(newest.stem) >= DAY_MS:
@@ -170,7 +173,7 @@ class LoginHistory(LoginRecorder):
             newest = self._directory / f"{now_ms:015}.jsonl"
             kept_bytes = FILE_LIMIT_BYTES + sum(each.stat().st_size for each in files)
             for old, following in pairwise([*files, newest]):
-                if kept_bytes > TOTAL_LIMIT_BYTES or now_ms - int(following.stem) > self._retention_ms:
+                if kept_bytes > TOTAL_LIMIT_BYTES or now_ms - int(following.stem) > self._retention_ms + doubt_ms:
                     kept_bytes -= old.stat().st_size
                     old.unlink()
         handle = os.open(newest, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)

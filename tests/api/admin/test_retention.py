@@ -23,6 +23,7 @@ from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, person_id
 from wukong.limits import DAY_MS, HOUR_MS
+from wukong.util.aging import Aging, AgingRecord
 
 ERASED = b'{"type":0}'
 
@@ -105,14 +106,19 @@ async def test_old_messages_are_deleted_even_in_an_idle_slot(api: Api) -> None:
     assert (gone, seqs(api)) == ([0, 3, 2], [])
 
 
-async def test_a_doubted_clock_stops_only_the_background_deletion_by_age(api: Api) -> None:
+async def test_a_clock_that_has_jumped_deletes_by_age_only_after_an_operator_confirms_it(api: Api) -> None:
     await write(api, 5)
     await keep(api, days=1, count=3)
-    api.stack.clock.ms += 365 * DAY_MS
-    runs = api.stack.use_cases.retention
-    runs.is_clock_doubted = lambda: True
-    await runs._run_pass()
+    clock = api.stack.clock
+    api.stack.use_cases.slots.aging = Aging(clock, AgingRecord(clock.now_ms()))
+    clock.jump(365 * DAY_MS)
+    await api.stack.use_cases.retention._run_pass()
+    await run(api, G)
     assert seqs(api) == [3, 4, 5]
+    assert (await api.post("/retention/confirm_clock", {"now_ms": START_MS}))["differing"]
+    await run(api, G)
+    assert seqs(api) == [3, 4, 5]
+    assert await api.post("/retention/confirm_clock", {"now_ms": clock.now_ms()}) == {"differing": [], "away": []}
     await run(api, G)
     assert seqs(api) == []
 

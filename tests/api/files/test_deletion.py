@@ -7,6 +7,7 @@ from tests.api.files.site import DATA, DAY_S, ERASURE_DELAY_S, id_of
 from wukong.files.owner import read_owner
 from wukong.files.store import StoreError
 from wukong.limits import FILES_PER_COMMAND
+from wukong.util.aging import Aging, AgingRecord
 
 OTHER = {"channel_id": "other", "channel_type": 2}
 
@@ -113,12 +114,17 @@ async def test_a_clock_that_was_years_ahead_delays_no_erasure(site):
     assert not site.stored()
 
 
-async def test_a_clock_that_may_be_wrong_deletes_only_erased_files(site):
-    (recalled, message_id), unsent, _ = await site.send_file(), await site.upload(), await site.send_file(uid="b")
+async def test_a_jump_of_the_clock_deletes_no_file_early(site):
+    (recalled, message_id), unsent = await site.send_file(), await site.upload()
+    erased, _ = await site.send_file(uid="b")
     await site.recall(message_id)
     await site.api.post("/erase", {"uid": "b"})
-    site.sweeper.is_clock_doubted = lambda: True
-    await site.sweep_after(1_000 * DAY_S)
+    clock = site.stack.clock
+    site.files.slots.aging = Aging(clock, AgingRecord(clock.now_ms()))
+    clock.jump(1_000 * DAY_S * 1000)
+    await site.sweep_after(1)
+    assert site.stored() == ids(recalled, unsent, erased)
+    await site.sweep_after(ERASURE_DELAY_S)
     assert site.stored() == ids(recalled, unsent)
 
 

@@ -197,14 +197,9 @@ CASES = {
         cluster_status(slots=[], last_backup=BackupStatus(1, 5, 7_200, 1, 7_200)),
         ["the off-site copy is overdue: no backup has been copied to another machine for over 2 h"],
     ),
-    "a restored cluster": (
+    "a cluster without a backup": (
         cluster_status(slots=[], needs_first_backup=True),
-        [
-            (
-                "a backup is due: the cluster was restored, and changes since then cannot be recovered without a new "
-                "backup"
-            )
-        ],
+        ["a backup is due: the cluster has had none since it was created or restored, so a lost disk loses data"],
     ),
     "an overdue backup": (
         cluster_status(slots=[], last_backup=BackupStatus(1, 7_200, 7_200)),

@@ -17,7 +17,7 @@ _BY_REASON = {
         POST /user/systemuids_add_to_cache, POST /user/systemuids_remove_from_cache, GET /manager/changes,
         GET /manager/config, POST /manager/link, POST /manager/login, GET /purge/status, POST /backup/end,
         POST /backup/copied, POST /file/adopt, POST /file/access, POST /file/replace_secret,
-        GET /web, GET /web/, GET /web/static/{name},
+        POST /retention/confirm_clock, GET /web, GET /web/, GET /web/static/{name},
         GET /web/session, POST /web/login, POST /web/logout, GET /web/events, GET /web/history, GET /chatdemo,
         GET /chatdemo/, GET /chatdemo/{name}
     """,

@@ -46,6 +46,25 @@ async def test_every_node_reports_an_overdue_backup_also_after_a_restart(tmp_pat
         await until(lambda: not is_overdue())
 
 
+def test_a_site_without_a_backup_is_reported_from_its_beginning_and_a_trial_never(tmp_path: Path) -> None:
+    settings = {"tokenAuthOn": True, "wukong": {"backupOverdueAfter": "1h"}}
+    server = ServerProcess(tmp_path / "node", settings)
+
+    def is_reported_after_start() -> bool:
+        server.start()
+        try:
+            return "a backup is due" in run_wukong("doctor", "--api", server.http_url)[1]
+        finally:
+            server.stop()
+
+    server.settings["wukong"]["trustedProxies"] = ["127.0.0.1"]
+    assert not is_reported_after_start()
+    server.before = "import time; time_ns = time.time_ns; time.time_ns = lambda: time_ns() + 7_200 * 10**9"
+    assert is_reported_after_start()
+    del server.settings["wukong"]["trustedProxies"]
+    assert not is_reported_after_start()
+
+
 def test_a_backup_that_cannot_be_synced_does_not_count(
     on_node: RunWukong, node: ServerProcess, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

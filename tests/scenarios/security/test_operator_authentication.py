@@ -31,6 +31,7 @@ FOR_OPERATORS = [
     ("POST", "/retention/default/set", {"channel_type": 2, "count": 1}),
     ("POST", "/retention/default/clear", {"channel_type": 2}),
     ("POST", "/retention/run", {}),
+    ("POST", "/retention/confirm_clock", {"now_ms": 0}),
     ("POST", "/erase", {"uid": "alice"}),
     ("POST", "/backup/begin", {}),
     ("POST", "/backup/rows", {"id": "x", "slot": 0, "after": ""}),

@@ -4,7 +4,6 @@ from wukong.channel.commands import RecordBackup, RecordBackupCopy
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.formats import BACKUP_TIME_FORMAT
 from wukong.channel.schema.replies import DONE, Reply
 from wukong.channel.schema.row_keys import seq_part
 from wukong.channel.state import State
@@ -52,7 +51,6 @@ def last_copy_ms(state: State) -> int:
     return _read_time(state, row_keys.LAST_BACKUP_COPY)
 
 
-def needs_first_backup(state: State) -> bool:
-    """Whether the cluster was restored, which deletes the time of the last backup, and has had no backup since."""
-    is_restored = state.get(row_keys.LINEAGE) is not None
-    return is_restored and not last_backup_ms(state) and state.settings.format >= BACKUP_TIME_FORMAT
+def was_restored(state: State) -> bool:
+    """Whether the cluster was restored from a backup, which deletes the time of the last backup."""
+    return state.get(row_keys.LINEAGE) is not None

@@ -13,6 +13,7 @@ from wukong.node.archive.reader import LogReader
 from wukong.raft.log import REGULAR, Entry
 from wukong.raft.runtime import Runtime
 from wukong.raft.wal import Wal
+from wukong.util.aging import Aging
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import MetricSpec, gauge
@@ -37,6 +38,8 @@ class LogArchive:
         self, files: ArchiveFiles, wal: Wal, runtime: Runtime, clock: Clock, *, retention_ms: int, limit_bytes: int
     ) -> None:
         self.reader = LogReader(files, wal.logs)
+        self.aging = Aging.trusting(clock.now_ms)
+        """A node's core replaces it."""
         self._files = files
         self._wal = wal
         self._runtime = runtime
@@ -164,8 +167,7 @@ class LogArchive:
             await self._trim_wal([base for base, _ in self._files.ranges])
 
     def _is_expired(self, time_ms: int) -> bool:
-        # A clock that was years ahead must not keep a file for years.
-        return abs(self._clock.now_ms() - time_ms) >= self._max_age_ms
+        return self.aging.has_outlived(time_ms, self._max_age_ms)
 
     async def _trim_wal(self, indexes: list[int]) -> None:
         """Return when no file of the write-ahead log has a slot's entries up to its index."""

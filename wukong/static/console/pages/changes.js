@@ -43,6 +43,7 @@ const CHANGE_NAMES = {
   "/retention/default/set": "Retention changed",
   "/retention/default/clear": "Retention limits removed",
   "/retention/run": "Old messages deleted",
+  "/retention/confirm_clock": "Clock confirmed",
   "/erase": "User's messages erased",
   "/purge": "Erased content purged",
   "/file/delete": "File deleted",
