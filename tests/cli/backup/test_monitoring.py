@@ -46,6 +46,7 @@ async def test_every_node_reports_an_overdue_backup_also_after_a_restart(tmp_pat
         await until(lambda: not is_overdue())
 
 
+@pytest.mark.slow
 def test_a_site_without_a_backup_is_reported_from_its_beginning_and_a_trial_never(tmp_path: Path) -> None:
     settings = {"tokenAuthOn": True, "wukong": {"backupOverdueAfter": "1h"}}
     server = ServerProcess(tmp_path / "node", settings)
