@@ -7,6 +7,8 @@
 #   wukong-tls      the certificate of the Ingress
 #   wukong          optional: the keys cluster, manager-token and backend-token override the secrets of wk.yaml
 #
+# After the first start, set wukong.forbidNewSite: true in wk.yaml, so that pods without their volumes never create an empty site.
+#
 # `kubectl scale --replicas 5` adds nodes; before you take some away: `wukong cluster remove`. Each node needs a host of its own.
 apiVersion: v1
 kind: Service

@@ -60,6 +60,7 @@ def replace_home(home: Path, patch: pytest.MonkeyPatch) -> None:
             (home / name).symlink_to(original)
     patch.setenv("HOME", str(home))
     patch.delenv("XDG_CONFIG_HOME", raising=False)
+    patch.delenv("XDG_STATE_HOME", raising=False)
 
 
 def guard_default_ports(attempts: Path, patch: pytest.MonkeyPatch) -> None:

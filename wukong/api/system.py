@@ -20,6 +20,7 @@ HEALTH_PATHS: Final = (HEALTH_PATH, LIVENESS_PATH, READINESS_PATH)
 
 # The real reason may name hosts and directories, and /readyz needs no token at any port.
 _NOT_READY: Final = "this node is not serving clients; see GET /health for the reason"
+_LACKS_DATA: Final = "this node's data is missing; mount its disk or restore a backup. GET /health has the details"
 
 
 class Health(msgspec.Struct):
@@ -69,7 +70,9 @@ class System:
     async def readiness(self, request: web.Request) -> Readiness | web.Response:
         """Readiness probe. It fails with 503 while this node does not accept clients."""
         if self._health_problem(request):
-            return responses.json_response(Readiness(False, _NOT_READY), 503)
+            return responses.json_response(
+                Readiness(False, _LACKS_DATA if self._options.lacks_data() else _NOT_READY), 503
+            )
         return Readiness(True)
 
     def _health_problem(self, request: web.Request) -> str:

@@ -105,7 +105,11 @@ class StartupServer:
                     raise
 
     async def _serve(self, key: str, addr: Address, access: AccessPolicy) -> None:
-        options = ApiOptions(operators=self._operators, health=lambda by_balancer: self._wait_reason())
+        options = ApiOptions(
+            operators=self._operators,
+            health=lambda by_balancer: self._wait_reason(),
+            lacks_data=lambda: self._network.lacks_data,
+        )
         app = build_startup_app(
             options,
             access,
@@ -154,5 +158,7 @@ class StartupServer:
             RejectedProcess(info.node, info.addr, f"{info.disk:x}", Refusal.OUTDATED)
             for info in peer_directory.outdated_peers()
         ]
-        status = ClusterStatus("", own, nodes, [], awaits=self._wait_reason(), rejected=outdated)
+        status = ClusterStatus(
+            "", own, nodes, [], awaits=self._wait_reason(), rejected=outdated, lacks_data=self._network.lacks_data
+        )
         return msgspec.json.encode(msgspec.structs.replace(status, troubles=check_cluster(status)))

@@ -46,6 +46,15 @@ def _signed_tokens(site: Site) -> Iterator[str]:
 
 
 @_change
+def _missing_data(site: Site) -> Iterator[str]:
+    if site.config.is_site and not site.config.cluster.is_front and not site.config.is_trial:
+        yield (
+            "dataDir: a node that has had data no longer starts empty, but waits for its data. If you empty a site on "
+            "purpose, for example between tests, create the file START_EMPTY in the data directory"
+        )
+
+
+@_change
 def _agreed_settings(site: Site) -> Iterator[str]:
     if not site.config.cluster.is_single_node:
         yield (

@@ -489,6 +489,10 @@ NODE_CASES = {
         NodeMetrics(read_only_directories=["/var/log/wukong"]),
         ["warning node 7 cannot write to /var/log/wukong, because the directory is read-only for the server"],
     ),
+    "no mark": (
+        NodeMetrics(may_start_empty=True),
+        ["warning node 7 has no place for a mark outside its disk, so it could start an empty site without it"],
+    ),
     "the configuration of a single node in a cluster": (
         NodeMetrics(lists_no_other_node=True),
         [
@@ -560,6 +564,7 @@ def test_every_rule_is_tested_and_translated() -> None:
     found = [each for status, _ in CASES.values() for each in check_cluster(status)]
     found += [each for metrics, _ in NODE_CASES.values() for each in check_node(7, metrics)]
     found += check_cluster(rejecting(Refusal.OUTDATED, awaits="a majority"))
+    found += check_cluster(ClusterStatus("", 1, [], [], awaits="its data", lacks_data=True))
     found += list(collect_node_problems({1: [], 7: found}))
     assert {each.name for each in found} == set(re.findall(r"@\w+_rule\ndef (\w+)", inspect.getsource(health_rules)))
     folder = CONSOLE_DIRECTORY

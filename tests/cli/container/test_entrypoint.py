@@ -17,8 +17,8 @@ from wukong.cli.container.entrypoint import (
     read_file_variables,
     reread_file_variables,
 )
-from wukong.cli.container.storage import Mount
 from wukong.config import load_config
+from wukong.util.mounts import Mount
 
 NAMED = "/var/lib/docker/volumes/chat_data/_data"
 NAMELESS = f"/var/lib/docker/volumes/{'0a' * 32}/_data"

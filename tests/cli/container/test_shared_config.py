@@ -13,8 +13,8 @@ from tests.support.kubernetes import IMAGE, Secrets, environment, mount_volumes,
 from tests.support.server import ROOT
 from wukong.cli.container import running_server
 from wukong.cli.container.entrypoint import StartPlan, add_published_defaults, command_environment, plan_start
-from wukong.cli.container.storage import Mount
 from wukong.config import Config, load_config
+from wukong.util.mounts import Mount
 
 OBJECTS = objects("kubernetes.yaml")
 NODE = OBJECTS["StatefulSet", "wukong"]["template"]["spec"]

@@ -4,8 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from wukong.cli.container import running_server, storage
-from wukong.cli.container.storage import data_loss_reason, parse_mounts
+from wukong.cli.container import storage
+from wukong.config import load_config
+from wukong.util import mounts
+from wukong.util.mounts import data_loss_reason, parse_mounts
 
 NAMELESS = "1f" * 32
 
@@ -47,7 +49,7 @@ def test_data_is_kept_on_mounted_directories_and_named_volumes(folder: str, why:
 def test_warning_about_data_loss_names_the_volume_to_mount(monkeypatch: pytest.MonkeyPatch) -> None:
     table = parse_mounts(MOUNTS)
     monkeypatch.setattr(storage, "current_mounts", lambda: table)
-    container = {running_server.SERVER_VARIABLE: "1"}
+    container = {mounts.SERVER_VARIABLE: "1"}
     [in_layer] = storage.data_loss_warnings(Path("/home/op/data"), Path("/home/op"), container)
     assert "WILL BE LOST" in in_layer
     assert "-v wukong:/home/op`" in in_layer
@@ -75,6 +77,47 @@ def test_no_warning_in_containers_that_are_not_for_a_server(
     first_process: list[str], is_warned: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(storage, "current_mounts", lambda: parse_mounts(MOUNTS))
-    monkeypatch.setattr(storage, "_FIRST_PROCESS", tmp_path / "cmdline")
+    monkeypatch.setattr(mounts, "_FIRST_PROCESS", tmp_path / "cmdline")
     (tmp_path / "cmdline").write_text("\0".join(first_process) + "\0")
     assert bool(storage.data_loss_warnings(Path("/home/op/data"), Path("/home/op"), {})) == is_warned
+
+
+TOKEN = {"WK_MANAGERTOKEN": "a token of the operator"}
+
+
+@pytest.mark.parametrize(
+    ("settings", "lost"),
+    [
+        (TOKEN, "THE DATA"),
+        (TOKEN | {"WK_ROOTDIR": "/home/op"}, "THE DATA"),
+        ({"WK_TOKENAUTHON": "true"}, "THE DATA"),
+        ({"WK_EXTERNAL_IP": "203.0.113.7"}, "THE DATA"),
+        (TOKEN | {"WK_ROOTDIR": "/named", "WK_WUKONG_FILES_DIR": "/srv/files"}, "THE FILES"),
+        (TOKEN | {"WK_ROOTDIR": "/named", "WK_WUKONG_FILES_DIR": "/memory/files"}, ""),
+        (TOKEN | {"WK_ROOTDIR": "/named"}, ""),
+        (TOKEN | {"WK_ROOTDIR": "/memory"}, ""),
+        (TOKEN | {"WK_ROOTDIR": "/pod"}, ""),
+        ({"WK_EXTERNAL_IP": "127.0.0.1"}, ""),
+        ({}, ""),
+    ],
+)
+def test_a_new_site_needs_a_volume_unless_its_storage_is_temporary_by_choice(
+    settings: dict[str, str], lost: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(storage, "current_mounts", lambda: parse_mounts(MOUNTS))
+    image = {"DEFAULT_WK_ROOTDIR": "/data", "DEFAULT_WK_HTTPADDR": "0.0.0.0:5001", mounts.SERVER_VARIABLE: "1"}
+    environ = image | {"WK_WUKONG_FILES_URL": "http://127.0.0.1:5400"} | settings
+    config, _ = load_config(None, environ, local_defaults=True)
+    refusals = storage.data_loss_refusals(config, environ)
+    assert [text.partition(" WILL")[0] for text in refusals] == [lost] * bool(lost)
+
+
+def test_a_site_whose_data_is_already_in_the_container_still_starts(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(storage, "current_mounts", lambda: parse_mounts(MOUNTS))
+    environ = TOKEN | {"WK_DATADIR": str(tmp_path), mounts.SERVER_VARIABLE: "1"}
+    config, _ = load_config(None, environ, local_defaults=True)
+    assert storage.data_loss_refusals(config, environ)
+    (tmp_path / "node.json").touch()
+    assert storage.data_loss_refusals(config, environ) == []

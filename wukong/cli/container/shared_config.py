@@ -9,13 +9,13 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from wukong.cli.container.storage import Mount, data_loss_reason, find_mount
 from wukong.config import Config
 from wukong.config.keys import environment_name
 from wukong.config.sources import DEFAULT_PREFIX, collect_settings
 from wukong.config.values import is_loopback_url
 from wukong.errors import ConfigError
 from wukong.util import paths
+from wukong.util.mounts import Mount, data_loss_reason, find_mount
 
 PATH_VARIABLE: Final = "WUKONG_SHARED_CONFIG"
 _REPLACED_KEYS: Final = ("rootDir", "httpAddr", "addr", "wsAddr", "manager.addr", "wukong.files.addr")

@@ -12,6 +12,7 @@ from rich.filesize import decimal
 from wukong.cli.common.listening_sockets import user_name
 from wukong.cli.container.storage import nearest_existing
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
+from wukong.cluster.founding_guard import explain_refused_founding, find_mark
 from wukong.config import Config
 from wukong.errors import DataError
 from wukong.raft.wal import Wal
@@ -145,6 +146,9 @@ def check_data(config: Config, pid: int) -> tuple[Identity, list[CheckResult]]:
     try:
         check_second_cluster(directory)
         node_info = read_own_info(directory, node_id=node, slot_count=config.wukong.slot_count)
+        if (node_info is None or node_info.is_empty) and (refusal := explain_refused_founding(config)):
+            level = ERROR if config.cluster.is_single_node and find_mark(config) else WARNING
+            return identity, [CheckResult(DATA, level, refusal, "see docs/node-failures.md#a-node-waits-for-its-data")]
         if node_info is None:
             return identity, [CheckResult(DATA, OK, "no data yet")]
         identity = Identity(node_info.disk, *(node_info.formation or Formation(0, ())))

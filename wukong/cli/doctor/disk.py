@@ -9,7 +9,7 @@ from typing import Final
 
 from rich.filesize import decimal
 
-from wukong.cli.container.storage import IN_MEMORY, current_mounts, find_mount, nearest_existing
+from wukong.cli.container.storage import nearest_existing
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
 from wukong.store.disk_usage import (
     FULL_DISK_ADVICE,
@@ -19,6 +19,7 @@ from wukong.store.disk_usage import (
     read_disk_usage,
     reserve_bytes_for,
 )
+from wukong.util.mounts import IN_MEMORY, current_mounts, find_mount
 from wukong.util.process import sync_file
 
 CHECK: Final = "disk"

@@ -12,13 +12,13 @@ from typing import Final
 
 from wukong.channel.messages.files.ids import FILE_MARKER, ID_CHARS
 from wukong.cli.common.output import format_count
-from wukong.cli.container.storage import is_server_container
 from wukong.cli.doctor.check_result import ERROR, NOTE, OK, WARNING, CheckResult, not_checked
 from wukong.cli.doctor.cluster import TIMEOUT_S, NodeReport
 from wukong.cli.doctor.file_store import CHECK, level_of
 from wukong.cli.files.server import NOT_PROBED, OWNED, FileStatus
 from wukong.client import AdminClient, ApiError
 from wukong.config.values import is_loopback_url
+from wukong.util.mounts import is_server_container
 
 _UNUSED_ID: Final = FILE_MARKER.decode().ljust(ID_CHARS, "0")
 _MISSING: Final = re.compile(rb'^wukong_file_failures_total\{.*why="missing".*\} (\S+)$', re.MULTILINE)
