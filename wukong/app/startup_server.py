@@ -73,9 +73,7 @@ class StartupServer:
     async def apply_config(self, config: Config) -> None:
         """Load the manager tokens that protect the startup status, before its ports open and at each reload."""
         own_token = await asyncio.to_thread(load_or_create_secret, config.data_dir / OPERATOR_TOKEN_FILE)
-        self._operators.set_tokens(
-            config.manager_tokens, own_token, config.manager.readonly_tokens, config.backend_tokens
-        )
+        self._operators.apply_config(config, own_token)
 
     async def release_sockets(self, key: str) -> list[socket.socket]:
         """Stop serving the startup status on one port, and hand its open listening sockets over to the real server.

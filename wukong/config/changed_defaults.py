@@ -55,6 +55,30 @@ def _missing_data(site: Site) -> Iterator[str]:
 
 
 @_change
+def _closed_site(site: Site) -> Iterator[str]:
+    config = site.config
+    if config.cluster.is_front:
+        return
+    if config.is_token_auth_derived and config.token_auth_on:
+        yield (
+            "tokenAuthOn: is now true by default on this server, which doesn't start if its data has run without "
+            "tokens. Set it to true if all users get tokens from your backend, or else to false"
+        )
+    elif config.is_local_only:
+        yield (
+            "tokenAuthOn: unless the data requires tokens, logins from other machines, through proxies or fronts, and "
+            "from pages that aren't served from localhost are refused. If you have such clients, set it"
+        )
+    if not config.manager_token:
+        yield (
+            "managerToken: without it, the API refuses callers on the internet and foreign web pages, and nobody can "
+            "log in as managerUID where tokens are checked. If you need either, set managerToken and backendToken"
+        )
+    if config.manager.on and not config.manager.addr.is_loopback:
+        yield "manager.addr: /metrics now needs a token from callers on the internet. Scrape it from a private network"
+
+
+@_change
 def _agreed_settings(site: Site) -> Iterator[str]:
     if not site.config.cluster.is_single_node:
         yield (

@@ -1,7 +1,8 @@
 """The manager port: API for operators and their console, the console itself, and metrics for Prometheus.
 
-Requests need the manager token, an account's login or a console session. Exceptions are the login route, /metrics and
-/health. Pages of other origins get no access. Operators may do everything. A login may read, and change what its
+Requests need the manager token, an account's login or a console session. Exceptions are the login route, /health, and
+/metrics for callers that aren't outsiders.
+Pages of other origins get no access. Operators may do everything. A login may read, and change what its
 account permits, but never the cluster's members. The console under /web (package `console`) can read everything; its
 admins can also change everything, with a header that only the console's own pages send. Its moderators can call
 only the routes that are declared `for_moderators`.
@@ -23,7 +24,7 @@ from wukong.api.access.auth import (
 from wukong.api.admin.cluster import ClusterAdmin
 from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.http import responses
-from wukong.api.http.origin import explain_refused_change, is_same_origin
+from wukong.api.http.origin import explain_refused_change, is_from_outside, is_same_origin
 from wukong.api.http.request import GET, build_route
 from wukong.api.http.route import operation_of, requested_operation, routes_of
 from wukong.api.monitoring.metrics import Metrics
@@ -68,7 +69,8 @@ class ManagerAccess:
             return responses.error_response(MODERATION_ONLY, http_status=403)
         if self._console is not None and is_console_path(request):
             return self._console.refusal(request)
-        if any(path == public_path or path.startswith(f"{public_path}/") for public_path in PUBLIC_PATHS):
+        is_public = any(path == public_path or path.startswith(f"{public_path}/") for public_path in PUBLIC_PATHS)
+        if is_public and not (path.startswith("/metrics") and is_from_outside(request)):
             return None
         if self._operators.token_name_of(request):
             return None

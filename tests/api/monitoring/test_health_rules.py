@@ -417,7 +417,8 @@ NODE_CASES = {
         NodeMetrics(open_to_clients="0.0.0.0:5100", open_api="0.0.0.0:5001"),
         [
             "warning clients that can reach 0.0.0.0:5100 can log in as any user: tokenAuthOn is off",
-            "warning programs that can reach 0.0.0.0:5001 can read and send all messages: managerToken is not set",
+            "warning programs in the private network of 0.0.0.0:5001 can read and send all messages: managerToken is "
+            "not set",
         ],
     ),
     "a node requires tokens before the cluster does": (
