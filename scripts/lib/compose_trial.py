@@ -16,7 +16,7 @@ import pytest
 from playwright.async_api import expect
 
 from tests.scenarios.demo_page import line, say, window
-from tests.scenarios.examples.test_first_chat import PAGE, chat_in_two_browsers
+from tests.scenarios.examples.test_first_chat import PAGE, chat_in_two_browsers, serving_folder
 from tests.support.browser import browsing, visiting
 from tests.support.pages import ROOT, blocks_of
 from wukong.client import AdminClient, LoginRefused, connect, text_payload
@@ -41,10 +41,12 @@ async def request_demo_token(host: str) -> str:
 
 async def check_first_steps(directory: Path, host: str) -> None:
     own_host = (f"outside: http://{re.escape(host)}:",)
-    page = directory / "chat.html"
+    page = directory / "chat" / "index.html"
+    page.parent.mkdir(exist_ok=True)
     page.write_text(PAGE.text.replace("127.0.0.1", host))
     async with browsing() as browser:
-        await chat_in_two_browsers(browser, page.as_uri(), own_host)
+        with serving_folder(page.parent) as url:
+            await chat_in_two_browsers(browser, url, own_host)
         async with visiting(browser, forgiven=own_host) as visit:
             await visit.page.goto(f"http://{host}:5172/chatdemo/")
             await say(window(visit, "alice"), "from a cluster")

@@ -147,19 +147,14 @@ async def test_the_warning_about_an_open_api_ends_with_a_reload_that_adds_the_to
         await server.stop()
 
 
-@pytest.mark.parametrize("is_site", [False, True])
-async def test_a_trial_in_a_container_warns_about_tokens_only_if_its_data_is_a_sites(is_site, tmp_path, monkeypatch):
-    if is_site:
-        directory = DataDir(tmp_path, node_id=1001, slot_count=1)
-        directory.update(site={"data": str(tmp_path.resolve())})
-        directory.close()
-    server = Server(config := config_of(tmp_path))
+async def test_a_trial_in_a_container_does_not_warn_about_tokens(tmp_path, monkeypatch):
+    server = Server(config := replace(config_of(tmp_path), is_published_on_loopback=True))
     try:
         await server.start()
         monkeypatch.setattr(type(config.http_addr), "is_loopback", False)
-        monkeypatch.setattr(Config, "is_container_trial", True)
+        monkeypatch.setattr(Config, "is_trial", True)
         problems = str(server.core.controller.problems())
-        assert ("managerToken is not set" in problems, "tokenAuthOn is off" in problems) == (is_site, is_site)
+        assert "managerToken is not set" not in problems
     finally:
         await server.stop()
 
@@ -307,7 +302,7 @@ async def test_ports_on_all_addresses_accept_ipv4_and_ipv6(tmp_path: Path, host:
     require_ipv6()
     file = tmp_path / "wk.yaml"
     file.write_text(
-        f"rootDir: {tmp_path}\nmode: release\nmanagerToken: a-token\nexternal: {{ip: im.example}}\n"
+        f"rootDir: {tmp_path}\nmode: release\nmanagerToken: a-token\nexternal: {{ip: im.example}}\ntokenAuthOn: false\n"
         f"httpAddr: '{host}:0'\naddr: 'tcp://{host}:0'\nwsAddr: 'ws://{host}:0'\n"
         f"manager: {{addr: '{host}:0'}}\ndemo: {{addr: '{host}:0', on: true}}\n"
         f"cluster: {{addr: 'tcp://{host}:0', secret: 0123456789abcdef}}\nwukong: {{slotCount: 1}}\n"

@@ -13,7 +13,7 @@ from wukong.errors import ListenError
 from wukong.store.datadir import DataDir, Formation, read_info, write_first_info
 
 DATA = Path("wukongdata/data")
-LOCAL = "rootDir: wukongdata\naddr: 127.0.0.1:1\nwsAddr: 127.0.0.1:2\n"
+LOCAL = "external.ip: 127.0.0.1\nrootDir: wukongdata\naddr: 127.0.0.1:1\nwsAddr: 127.0.0.1:2\n"
 SITE = "tokenAuthOn: true\nwukong.trustedProxies: 127.0.0.1"
 SLIP = "tokenAuthOn: yes"
 NEWER_SLIP = "cluster.nodes: [1@a:1, 2@b:1]"
@@ -47,7 +47,7 @@ def start_earlier_version(**fields):
 def test_the_data_of_a_public_site_does_not_open_as_a_trial(variables):
     assert not start(with_file("tokenAuthOn: true", **variables))
     Path("link").symlink_to(DATA)
-    for trial in ({}, {"WK_DATADIR": "link"}, {"WK_MANAGERTOKEN": "token"}, {"WK_TOKENAUTHON": "\r"}):
+    for trial in ({}, {"WK_DATADIR": "link"}, {"WK_TOKENAUTHON": "nope"}, {"WK_TOKENAUTHON": "\r"}):
         refusal = start(without_file(**trial))
         assert str(Path("wk.yaml").resolve()) in refusal and "systemctl start wukong" in refusal
         assert "tokenauthon" not in refusal.lower()
@@ -70,7 +70,7 @@ def test_a_node_of_a_public_cluster_does_not_start_without_its_file_and_its_toke
 
 @pytest.mark.parametrize("variables", [{"WK_MANAGERTOKEN": "token"}, {"WK_TOKENAUTHON": "false"}], ids=str)
 def test_a_token_or_the_override_opens_a_clusters_data_only_for_one_start(variables):
-    assert not start(with_file(SITE, **CLUSTER))
+    assert not start(with_file(f"{SITE}\nmanagerToken: token", **CLUSTER))
     assert not start(without_file(**CLUSTER, **variables))
     assert start(without_file(**CLUSTER))
 
@@ -78,22 +78,12 @@ def test_a_token_or_the_override_opens_a_clusters_data_only_for_one_start(variab
 def test_a_public_cluster_that_never_had_a_token_for_its_api_restarts_with_its_variables():
     for _ in range(2):
         assert not start(without_file(**CLUSTER, DEFAULT_WK_TOKENAUTHON="true", WK_ADDR=":1"))
-        assert start(without_file(**CLUSTER))
+        assert not start(without_file(**CLUSTER))
 
 
 def test_a_cluster_that_never_required_tokens_starts_without_its_file():
-    assert not start(with_file("wukong.trustedProxies: 127.0.0.1", **CLUSTER))
+    assert not start(with_file("tokenAuthOn: false\nwukong.trustedProxies: 127.0.0.1", **CLUSTER))
     assert not start(without_file(**CLUSTER))
-
-
-def test_no_upgrade_stops_a_cluster_that_has_run_without_its_file():
-    start_earlier_version(site={"data": str(DATA.resolve()), "file": "/secrets/wk.yaml"})
-    for _ in range(2):
-        assert not start(without_file(**CLUSTER))
-        assert not start(without_file(**CLUSTER))
-        assert not start(with_file(SITE, **CLUSTER))
-        assert start(without_file(**CLUSTER))
-        start_earlier_version()
 
 
 def test_the_override_opens_a_site_only_for_one_start():
@@ -108,7 +98,7 @@ def test_a_copy_of_a_site_opens_as_a_trial():
     assert not start(without_file(WK_DATADIR="copy"))
 
 
-@pytest.mark.parametrize("content", ["tokenAuthOn: true", "wukong.trustedProxies: 127.0.0.1"])
+@pytest.mark.parametrize("content", ["tokenAuthOn: true", "tokenAuthOn: false\nwukong.trustedProxies: 127.0.0.1"])
 def test_a_start_with_a_file_that_is_not_a_public_sites_clears_the_record(content):
     assert not start(with_file(SITE))
     assert not start(with_file(content))
@@ -117,7 +107,7 @@ def test_a_start_with_a_file_that_is_not_a_public_sites_clears_the_record(conten
 
 @pytest.mark.parametrize("variables", [{}, CLUSTER], ids=["single", "cluster"])
 async def test_a_start_that_fails_on_a_taken_port_keeps_the_record(variables):
-    assert not start(with_file(SITE))
+    assert not start(with_file(f"{SITE}\nmanagerToken: token"))
     with socket.create_server(("127.0.0.1", 0)) as taken, pytest.raises(ListenError):
         await Server(with_file(f"httpAddr: 127.0.0.1:{taken.getsockname()[1]}\nwukong.slotCount: 1")).start()
     assert start(without_file(**variables))

@@ -40,8 +40,8 @@ def test_all_faults_are_listed_at_once(wukong: RunWukong, tmp_path: Path, comman
 
 def test_a_slip_fails_both_checks_even_if_the_upgraded_node_would_start(wukong, unused_address):
     DataDir(Path("root/data"), node_id=1001, slot_count=16).close()
-    Path("wk.yaml").write_text(f"rootDir: root\nhttpAddr: {unused_address}\ntokenAuthOn: yes\n")
-    error = "wk.yaml:3: tokenAuthOn: the value is not understood"
+    Path("wk.yaml").write_text(f"rootDir: root\nhttpAddr: {unused_address}\nwhitelistOffOfPerson: nope\n")
+    error = "wk.yaml:3: whitelistOffOfPerson: the value is not understood"
     check = wukong("config", "check", "wk.yaml")
     assert check.exit_code == 2 and error in check.stderr
     assert [each.level for each in read_config(Path("wk.yaml"), {})[1] if error in each.text] == [ERROR]
@@ -54,10 +54,9 @@ def test_commands_in_the_home_of_a_public_site_name_its_file_instead_of_preparin
     record_site(config, directory)
     directory.close()
     file = str(Path("wk.yaml").resolve())
-    for command in (["serve"], ["config", "check"], ["config", "init", "other.yaml"]):
+    for command in (["serve"], ["config", "check"]):
         result = wukong(*command)
         assert result.exit_code != 0 and file in result.stderr
-    assert not Path("other.yaml").exists()
     assert any(file in each.text for each in read_config(None, {})[1])
 
 

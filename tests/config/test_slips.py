@@ -16,7 +16,7 @@ from wukong.config.slips import PROTECTIONS
 from wukong.errors import ConfigError
 
 SECRET = "s" * 40
-LOCAL = {**BARE, "WK_CLUSTER_ADDR": "127.0.0.1:11110"}
+LOCAL = {**BARE, "WK_CLUSTER_ADDR": "127.0.0.1:11110", "WK_ADDR": "127.0.0.1:1", "WK_WSADDR": "127.0.0.1:2"}
 KEYS = {key.path: key for key in config_keys()}
 # Setting -> a value that enables it, an unreadable value in YAML, and a value that means off.
 VALUES = {
@@ -310,7 +310,7 @@ def test_a_reload_cannot_remove_the_token_of_the_api():
 
 
 def test_a_corrected_slip_remains_after_a_reload_if_its_setting_needs_a_restart():
-    running, _ = load("tokenAuthOn: yes\nmanagerToken: ${TOKEN}")
+    running, _ = load("tokenAuthOn: yes\nmanagerToken: ${TOKEN}", LOCAL)
     config, _ = apply_reload(running, load(f"tokenAuthOn: true\nmanagerToken: {SECRET}")[0])
     assert [slip.key_path for slip in config.slips] == ["tokenAuthOn"]
 

@@ -45,7 +45,7 @@ def test_unreadable_key_is_a_configuration_error(tmp_path: Path) -> None:
 
 
 def test_token_key_without_token_checks_causes_a_warning(tmp_path: Path) -> None:
-    config, warnings = load(f"rootDir: {tmp_path}\nwukong: {{tokenSecret: {'s' * 32}}}\n", {})
+    config, warnings = load(f"rootDir: {tmp_path}\ntokenAuthOn: false\nwukong: {{tokenSecret: {'s' * 32}}}\n", {})
     assert config.wukong.token_secrets == ("s" * 32,)
     assert any("tokenAuthOn is off" in each and "wukong.tokenSecret" in each for each in warnings)
 

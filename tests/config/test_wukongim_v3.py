@@ -277,7 +277,7 @@ def test_a_variable_whose_loss_would_do_harm_is_a_slip(name: str, value: str, eq
 @pytest.mark.parametrize(
     ("key", "weaker", "equal"),
     [
-        ("gateway.token_auth_on", "tokenAuthOn: true\nstress: true", "tokenAuthOn: true"),
+        ("gateway.token_auth_on", "tokenAuthOn: false", "tokenAuthOn: true"),
         ("message.person_whitelist_enabled", "", "whitelistOffOfPerson: false"),
         (
             "webhook.before_send.enabled",

@@ -26,4 +26,4 @@ def test_a_node_of_a_released_cluster_does_not_start_without_its_file_and_its_to
         WK_CLUSTER_SECRET="s" * 32,
         DEFAULT_WK_TOKENAUTHON="true",
     )
-    assert "anyone could read and send all messages" in explain_refused_trial(trial)
+    assert "the API would need no token" in explain_refused_trial(trial)

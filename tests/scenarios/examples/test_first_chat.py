@@ -4,8 +4,12 @@ import asyncio
 import re
 import shutil
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import aiohttp
@@ -27,6 +31,17 @@ HOME = (DOCS / "index.md").read_text()
 QUICK_START = (DOCS / "quickstart.md").read_text().partition("\n## Send a message from a backend")[0]
 [PAGE] = [block for block in blocks_of(QUICK_START) if block.language == "html"]
 JAVA = (DOCS / "connecting.md").read_text().partition("## Store tokens")[0]
+
+
+@contextmanager
+def serving_folder(folder: Path) -> Iterator[str]:
+    """Serve files as `python3 -m http.server` does. Yields the URL."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=folder)) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}/"
+        finally:
+            server.shutdown()
 
 
 async def chat_in_two_browsers(browser: Browser, url: str, forgiven: tuple[str, ...] = ()) -> None:
@@ -69,7 +84,8 @@ async def test_two_people_chat_with_only_a_server_and_a_page_of_ten_lines(tmp_pa
     with sandbox(tmp_path, free_base_port(1, ports_of(QUICK_START))) as place:
         for block in blocks_of(QUICK_START):
             await asyncio.to_thread(place.do, block)
-        await chat_in_two_browsers(browser, (tmp_path / "chat.html").as_uri())
+        with serving_folder(tmp_path / "chat") as url:
+            await chat_in_two_browsers(browser, url)
 
 
 @pytest.fixture(scope="module")

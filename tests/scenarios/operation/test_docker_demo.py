@@ -14,7 +14,7 @@ from playwright.async_api import Browser, expect
 
 from tests.cli.cluster.dev_process import free_base_port
 from tests.scenarios.demo_page import line, say, window
-from tests.scenarios.examples.test_first_chat import PAGE, chat_in_two_browsers
+from tests.scenarios.examples.test_first_chat import PAGE, chat_in_two_browsers, serving_folder
 from tests.support.browser import visiting
 from tests.support.files import download, send_file
 from tests.support.http import open_api
@@ -93,4 +93,5 @@ async def test_two_users_chat_in_the_demo_and_in_the_page_of_the_quick_start(bro
             url, _ = await send_file(api, "carol", "photos", b"a picture")
         assert (url.startswith(place.moved("http://127.0.0.1:5400/")), await download(url)) == (True, b"a picture")
         place.do(PAGE)
-        await chat_in_two_browsers(browser, (tmp_path / "chat.html").as_uri())
+        with serving_folder(tmp_path / "chat") as url:
+            await chat_in_two_browsers(browser, url)

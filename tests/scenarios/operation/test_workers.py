@@ -80,7 +80,7 @@ def node(
     starts_server: None, tmp_path_factory: pytest.TempPathFactory, receiver: WebhookReceiver
 ) -> Iterator[ServerProcess]:
     wukong = {"workers": 2, "sendsPerSecond": RATE, "trustedProxies": ["127.0.0.1"]}
-    settings = {"wukong": wukong, "webhook": {"httpAddr": receiver.address}}
+    settings = {"tokenAuthOn": False, "wukong": wukong, "webhook": {"httpAddr": receiver.address}}
     server = ServerProcess(tmp_path_factory.mktemp("workers"), settings | {"cluster": {"nodeId": 7}})
     server.start()
     yield server

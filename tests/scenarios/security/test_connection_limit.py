@@ -38,7 +38,7 @@ async def test_nginx_rejects_further_clients_from_the_same_address(
     tmp_path: Path, own_server: Callable[..., ServerProcess]
 ) -> None:
     https, tcp = free_ports(2)
-    server = own_server(wukong={"trustedProxies": ["127.0.0.1"]})
+    server = own_server(tokenAuthOn=False, wukong={"trustedProxies": ["127.0.0.1"]})
     await asyncio.to_thread(server.start)
     with running_nginx(tmp_path, https, tcp, {5200: server.ws_port, 15100: server.tcp_port}, limited_configuration()):
         await until(lambda: is_listening(https))

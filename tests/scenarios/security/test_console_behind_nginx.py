@@ -34,7 +34,7 @@ def visit(port: int, path: str, body: bytes | None = None, **headers: str) -> tu
 def port(starts_server: None, own_server: Callable[..., ServerProcess], tmp_path: Path) -> Iterator[int]:
     https, tcp, manager = free_ports(3)
     console = {"on": True, "addr": f"127.0.0.1:{manager}"}
-    own_server(managerToken=TOKEN, manager=console, wukong={"trustedProxies": ["127.0.0.1"]}).start()
+    own_server(managerToken=TOKEN, tokenAuthOn=False, manager=console, wukong={"trustedProxies": ["127.0.0.1"]}).start()
     with running_nginx(tmp_path, https, tcp, {5300: manager}):
         deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
