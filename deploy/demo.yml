@@ -16,7 +16,7 @@ services:
       WK_EXTERNAL_IP: 127.0.0.1
       # Without 3, 6 and 11, through which strangers and blocked users can write: docs/channels.md.
       WK_WUKONG_CLIENTCHANNELTYPES: 1 2 4 5 7 8 9 10 12
-      # Lets a page read its chats with any token, as the API lets anyone who reaches these ports.
+      # Lets a page read its chats with any token, as the API does too.
       WK_WUKONG_TRUSTALLCLIENTS: "true"
       # The address under `ports` below. If you publish them on another address, change it here too.
       WUKONG_PUBLISHED_ON: 127.0.0.1

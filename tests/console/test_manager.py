@@ -42,8 +42,10 @@ async def test_all_but_the_public_routes_need_a_token_or_a_login(token: str, hea
         unknown = product(("GET", "POST", "OPTIONS", "PUT"), ("/connz", "/nope", "/", "/metricsx", "/webx", "/manager"))
         for method, path in (*api.routes(), *unknown):
             answer = await api.call(method, path, headers={**headers, "Origin": "http://page.example"})
-            is_public = re.match(r"/(manager/login|metrics|health|healthz|readyz)\b", path) is not None
+            is_public = re.match(r"/(manager/login|health|healthz|readyz)\b", path) is not None
             assert (is_login_required(answer), answer.allows_other_origins) == (not is_public, False), path
+        for client, status in (("10.0.0.5", 200), ("203.0.113.9", 401)):
+            assert (await api.call("GET", "/metrics", headers={"X-Forwarded-For": client})).status == status
 
 
 async def test_login_metrics_and_health_are_public_and_web_is_reserved_for_the_console(api: Api) -> None:
