@@ -40,8 +40,8 @@ def test_all_faults_are_listed_at_once(wukong: RunWukong, tmp_path: Path, comman
 
 def test_a_slip_fails_both_checks_even_if_the_upgraded_node_would_start(wukong, unused_address):
     DataDir(Path("root/data"), node_id=1001, slot_count=16).close()
-    Path("wk.yaml").write_text(f"rootDir: root\nhttpAddr: {unused_address}\nwhitelistOffOfPerson: nope\n")
-    error = "wk.yaml:3: whitelistOffOfPerson: the value is not understood"
+    Path("wk.yaml").write_text(f"rootDir: root\nhttpAddr: {unused_address}\nwukong.clientChanelTypes: [1]\n")
+    error = "wk.yaml:3: wukong.clientChanelTypes: is not a known setting, so"
     check = wukong("config", "check", "wk.yaml")
     assert check.exit_code == 2 and error in check.stderr
     assert [each.level for each in read_config(Path("wk.yaml"), {})[1] if error in each.text] == [ERROR]
