@@ -16,7 +16,7 @@ from tests.support.webhooks import webhook_receiver
 from wukong.channel.commands import PutSettings
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings, encode
-from wukong.cluster.configured_settings import ConfiguredSettings
+from wukong.cluster.configured_settings import ConfiguredSettings, node_protections
 from wukong.cluster.settings import ClusterSettings
 from wukong.cluster.settings_adoption import SettingsAdoption
 from wukong.config import Config, load_config
@@ -134,6 +134,18 @@ async def test_a_new_cluster_has_the_protections_that_its_first_node_omits(
     await stack.node.go_live()
     await ClusterSettings(config_of({}), stack.node, groups).publish_once(others=[other], is_single_node=False)
     assert getattr(stack.node.states[0].settings, name) == getattr(other.values, name)
+
+
+def test_a_node_names_its_protections_without_their_secrets() -> None:
+    variables = {"WK_MANAGERTOKEN": "m" * 40, "WK_WUKONG_BEFORESEND": "http://127.0.0.1:1/?key=k"}
+    variables |= {"WK_WUKONG_CLIENTCHANNELTYPES": "[]", "WK_WUKONG_RETENTIONMAXAGE": "30d"}
+    assert node_protections(config_of({})) == ()
+    assert set(node_protections(config_of(variables))) == {
+        "managerToken",
+        "wukong.beforeSend",
+        "wukong.clientChannelTypes: []",
+        "wukong.retentionMaxAge: 30d",
+    }
 
 
 @pytest.mark.cluster

@@ -11,10 +11,23 @@ import msgspec
 from wukong.channel.integrations import webhooks
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.rows import Settings
-from wukong.config import Config, cluster_settings
+from wukong.config import Config, cluster_settings, config_keys
 from wukong.config.keys import CLUSTER_SETTING_PATHS
 
 Changes = dict[str, Any]  # any: the values of `Settings` by their field names
+
+# Key -> whether its value is compared too. Secrets differ during a rotation, and URLs may name the node's own machine.
+_NODE_PROTECTIONS = {
+    "managerToken": False,
+    "agent.webhook.httpAddr": False,
+    "webhook.secret": False,
+    "wukong.beforeSend": False,
+    "wukong.clientChannelTypes": True,
+    "wukong.retentionMaxAge": True,
+    "wukong.sendsPerSecond": False,
+    "wukong.tokenAudience": False,
+    "wukong.webhookSecret": False,
+}
 
 
 class ConfiguredSettings(msgspec.Struct, frozen=True):
@@ -76,17 +89,13 @@ def find_agreed_changes(stored: Settings, own: ConfiguredSettings, others: Itera
 
 
 def node_protections(config: Config) -> tuple[str, ...]:
-    """Return the keys of the protections that a node has. The cluster doesn't store these, so every node needs them."""
-    wukong = config.wukong
-    protections = {
-        "managerToken": config.manager_token,
-        "wukong.beforeSend": wukong.pre_send_hooks,
-        "wukong.clientChannelTypes": wukong.client_channel_types is not None,
-        "wukong.retentionMaxAge": wukong.retention_max_age_ms,
-        "wukong.sendsPerSecond": wukong.sends_per_second,
-        "wukong.tokenAudience": wukong.token_audiences,
-        "wukong.webhookSecret": wukong.webhook_secret,
-        "webhook.secret": config.webhook.v3_secret,
-        "agent.webhook.httpAddr": config.agent.webhook_http_addr,
-    }
-    return tuple(key for key, value in protections.items() if value)
+    """Name the protections that a node has. The cluster doesn't store these, so every node needs them."""
+    names = []
+    for key in config_keys():
+        if key.path in _NODE_PROTECTIONS and (value := key.value_of(config)) != key.default:
+            if _NODE_PROTECTIONS[key.path]:
+                shown = sorted(set(value)) if isinstance(value, tuple) else key.value_type.show(value)
+                names.append(f"{key.path}: {shown}")
+            else:
+                names.append(key.path)
+    return tuple(names)
