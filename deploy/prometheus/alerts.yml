@@ -180,7 +180,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the oldest webhook event on {{ $labels.node }} has been queued for {{ $value | humanizeDuration }}"
-          what: "Check why the backend is slow or not responding with 200. When the backlog reaches wukong.webhookBacklogBytes, the oldest events are dropped."
+          what: "Check why the backend is slow or not responding with 200. The events wait on disk until it accepts them."
+
+      - alert: BacklogGrows
+        expr: max by (cluster, job, of, advice) (wukong_problems{problem="backlog"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "the backlog of the webhook, a bot or a plugin is growing, and can fill the disk"
+          what: "Run `wukong backlog list`, and repair the receiver. To give up the entries instead, run `wukong backlog discard`. See docs/resources.md, A growing backlog."
 
       - alert: WebhookEventsRefused
         expr: sum by (cluster, job, event) (wukong_webhook_refused_events) > 0
@@ -195,7 +203,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value | humanize }} {{ $labels.event }} events were dropped"
-          what: "The backlog reached its size limit, or the events reached webhook.msgNotifyEventRetryMaxCount. Check the backend. See docs/webhooks.md."
+          what: "The events exceeded wukong.webhookBacklogBytes or wukong.webhookRefusedBytes, or the webhook was removed. Check the backend. See docs/webhooks.md."
 
       - alert: FileStoreFailing
         expr: max by (cluster, job, of, advice) (wukong_problems{problem="file_store"}) > 0

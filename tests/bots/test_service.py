@@ -470,8 +470,12 @@ class Plugins:
     async def deliver(self, plugins: Any, question: Any) -> None:
         self.received.append((list(plugins), question.payload.decode()))
 
+    async def is_connected(self, connection: Any) -> bool:
+        return True
 
-async def test_messages_for_a_plugin_bot_wait_for_the_plugin() -> None:
+
+async def test_messages_for_a_plugin_bot_wait_for_the_plugin(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wukong.bots.handovers.HOLD_S", 0)
     async with bot_environment() as env:
         await env.execute(0, BindBot("helper", 0, plugin="wk.plugin.ai"))
         await env.say(CHAT, "hi")

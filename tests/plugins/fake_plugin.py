@@ -199,6 +199,7 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
             elif frame.kind == framing.MESSAGE:
                 packet = protobuf.decode(frame.body, schema.RecvPacket)
                 record("received", packet.from_uid, packet.to_uid, packet.payload.decode())
+                do(packet.payload)
 
     threading.Thread(target=send_pings, daemon=True).start()
     while True:

@@ -211,6 +211,7 @@ RAISED: dict[str, Series] = {
     "SendersDisconnected": {'wukong_before_send_disconnecting{entry="probe"}': UP},
     "MessagesUnchecked": {'wukong_before_send_failing{entry="http://a/"}': UP},
     "WebhookBehind": {"wukong_webhook_oldest_seconds": f"400x{LONG}"},
+    "BacklogGrows": found("backlog"),
     "WebhookEventsRefused": {'wukong_webhook_refused_events{event="e"}': UP},
     "WebhookEventsLost": {'wukong_webhook_dropped_total{event="e"}': GROWS},
     "FileStoreFailing": found("file_store"),

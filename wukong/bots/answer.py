@@ -1,5 +1,6 @@
 """A bot's answer between the response of its program and the log."""
 
+import asyncio
 from dataclasses import dataclass
 from typing import Final
 
@@ -28,6 +29,8 @@ class Answer:
     """Of a response that is not a stream."""
     is_by_plugin: bool = False
     """A plugin has the question, and sends the answer itself."""
+    handover: asyncio.Future[bool] | None = None
+    """Set if it is still open whether the plugin handles the question, see handovers.py."""
     has_begun: bool = False
     """The stream has had more than comments."""
     error: str = ""

@@ -1,7 +1,8 @@
 """Messages that wait for the program of one bot: a queue for each chat, in order."""
 
 import asyncio
-from collections import deque
+from bisect import bisect_left
+from collections import Counter, deque
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -53,6 +54,9 @@ class BotQueues:
         # again, because a model would be paid twice.
         self.unstored: dict[int, Answer] = {}
         self.waiting_count = self.in_flight = 0
+        # Questions that a plugin has received but may not have handled, and how often it has stopped over each.
+        self.handed_count = 0
+        self.crashes: Counter[int] = Counter()
         self.limit = RequestLimit(requests_limit_count)
         # Failed attempts in a row to reach the program. No request is sent while `retry_timer` runs.
         self.unreachable_count = 0
@@ -74,9 +78,26 @@ class BotQueues:
         self.read_upto[slot] = question_id
         return queue
 
-    def finish(self, queue: ChatQueue) -> None:
+    def put_back(self, slot: int, channel: ChannelId, question_id: int) -> None:
+        """Return a question to its place in its chat's queue, after a plugin has stopped over it."""
+        self.crashes[question_id] += 1
+        queue = self.queues.get(channel)
+        if queue is None:
+            queue = self.queues[channel] = ChatQueue(slot, channel)
+            self.ready[queue] = None
+        at = bisect_left(queue.ids, question_id)
+        queue.ids.insert(at, question_id)
+        self.waiting_count += 1
+        if queue.attempt is not None and not queue.attempt.done():
+            queue.index += at <= queue.index
+        if not at:
+            queue.first = Suspect()
+
+    def finish(self, queue: ChatQueue, *, is_handed_over: bool = False) -> None:
         """Remove the question that was last sent to the bot from its chat's queue, once it is answered or given up."""
         self.unstored.pop(queue.ids[queue.index], None)
+        if not is_handed_over:
+            self.crashes.pop(queue.ids[queue.index], None)
         del queue.ids[queue.index]
         if not queue.index:
             queue.first = Suspect()
@@ -99,6 +120,8 @@ class BotQueues:
             self.waiting_count -= len(queue.ids)
             for question_id in self.unstored.keys() & queue.ids:
                 del self.unstored[question_id]
+            for question_id in self.crashes.keys() & queue.ids:
+                del self.crashes[question_id]
             queue.ids.clear()
             del self.queues[queue.channel]
             self.ready.pop(queue, None)

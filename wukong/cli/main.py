@@ -41,6 +41,7 @@ COMMAND_GROUPS: Final = {
         "doctor": "doctor.command:doctor",
         "top": "top.command:top",
         "webhook": "webhook:app",
+        "backlog": "backlog:app",
     },
     "Operate": {
         "cluster": "cluster.commands:app",

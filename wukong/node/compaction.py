@@ -1,4 +1,4 @@
-"""Compaction of the key ranges in which messages were deleted or content was erased.
+"""Compaction of the key ranges in which messages were deleted, content was erased or a long queue was drained.
 
 RocksDB keeps old rows on disk until it compacts their files, which for old messages may never happen. The compactor
 does that when it frees enough space, and for a purge (purge.py). See docs/design/erasure.md.
@@ -9,6 +9,7 @@ import logging
 from collections.abc import Callable
 from typing import Final
 
+from wukong.channel.integrations import backlogs
 from wukong.channel.queries import log_key
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import ContentErased, MessagesRemoved
@@ -66,6 +67,15 @@ class Compactor:
             self._deleted_bytes += effect.bytes
             if self._is_worthwhile():
                 self._may_be_worthwhile.set()
+
+    def add_drained(self, size_bytes: int) -> None:
+        """Record that the queues of webhooks, bots and plugins have shrunk by so much."""
+        for slot in range(self._node.slot_count):
+            for start in (self._node.generations.prefix(slot) + each for each in backlogs.ROW_PREFIXES):
+                self._stale.add(start, prefix_end(start))
+        self._deleted_bytes += size_bytes
+        if self._is_worthwhile():
+            self._may_be_worthwhile.set()
 
     def _is_worthwhile(self) -> bool:
         return self._deleted_bytes >= self._worthwhile_bytes or self._is_disk_low()

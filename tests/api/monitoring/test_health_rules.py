@@ -19,6 +19,7 @@ from wukong.api.monitoring.status import BackupStatus, ClusterStatus, FrontStatu
 from wukong.bots.service import FailingProgram
 from wukong.cluster.refusals import EXPLANATIONS, Refusal
 from wukong.limits import GIB
+from wukong.node.backlog_monitor import Backlog
 from wukong.static import CONSOLE_DIRECTORY
 
 ALL = (1, 2, 3)
@@ -373,6 +374,24 @@ NODE_CASES = {
     "events that wait": (
         NodeMetrics(webhook_records=5, webhook_oldest_s=90.5, webhook_refused=1_200),
         ["warning webhook events have waited for 1 min", "warning webhook events rejected by the backend: 1,200"],
+    ),
+    "backlogs that are old, long or large, and dropped events": (
+        NodeMetrics(
+            usage=ResourceUsage(disk_reserve_bytes=10 * GIB),
+            backlogs=[
+                Backlog("refused", 9, GIB, 0),
+                Backlog("webhook", 1_000, 500, 30),
+                Backlog("bot:slow", 999, 400, 299),
+                Backlog("plugin:index", 1, 40, 300),
+                Backlog("dropped", 1_200, 0, 0),
+            ],
+        ),
+        [
+            "warning the queue refused has a backlog that can fill the disk: 9 waiting, 1.0 GiB",
+            "warning the queue webhook has a backlog that can fill the disk: 1,000 waiting, 500 B",
+            "warning the queue plugin:index has a backlog that can fill the disk: 1 waiting, 40 B",
+            "warning webhook events that were dropped, because of a size limit or a removed webhook: 1,200",
+        ],
     ),
     "a back end that does not check messages": (
         NodeMetrics(asked=[hook("http://a/", True), hook("http://b/"), hook("http://c/", True, True)]),

@@ -6,7 +6,9 @@ The tests use small in-memory file systems, which only root may mount.
 import asyncio
 import random
 import subprocess
-from collections.abc import Iterator
+import sys
+from collections.abc import Generator, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,7 @@ import pytest
 from tests.scenarios.conftest import open_clients
 from tests.support.cluster import ClusterProcesses, NodeProcess
 from tests.support.http import GROUP, Api, ApiError, open_api
+from tests.support.ports import free_port
 from wukong.limits import KIB, MIB
 
 DISK_BYTES = 80 * MIB
@@ -26,8 +29,18 @@ WITHIN_S = 90.0
 
 @pytest.fixture(params=[1, 3])
 def nodes(starts_cluster: None, request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[list[NodeProcess]]:
-    """Nodes that each have their data on a separate small disk."""
-    cluster = ClusterProcesses(tmp_path, request.param, SETTINGS, proxied=False)
+    yield from run_on_small_disks(ClusterProcesses(tmp_path, request.param, SETTINGS, proxied=False))
+
+
+@pytest.fixture
+def node_with_dead_webhook(starts_cluster: None, tmp_path: Path) -> Iterator[NodeProcess]:
+    settings = SETTINGS | {"webhook": {"httpAddr": f"http://127.0.0.1:{free_port()}/"}}
+    with closing(run_on_small_disks(ClusterProcesses(tmp_path, 1, settings, proxied=False))) as running:
+        yield next(running)[0]
+
+
+def run_on_small_disks(cluster: ClusterProcesses) -> Generator[list[NodeProcess]]:
+    """Run nodes that each have their data on a separate small disk."""
     mounted = []
     try:
         for node in cluster:
@@ -52,7 +65,7 @@ def refuses(node: NodeProcess) -> bool:
     return node.metrics()["wukong_storing_refused"] == 1
 
 
-async def fill(api: Api, sent: dict[str, set[str]]) -> None:
+async def fill(api: Api, sent: dict[str, set[str]], *, no_persist: bool = False) -> None:
     """Send until every caller has been refused for a while. sent: collects the acknowledged messages by group."""
 
     async def call(caller: int) -> None:
@@ -60,7 +73,9 @@ async def fill(api: Api, sent: dict[str, set[str]]) -> None:
         while refused < 8:
             group, name = f"g{caller % GROUPS}", random.randbytes(8).hex()
             try:
-                await api.send("alice", group, random.randbytes(PAYLOAD_BYTES), client_msg_no=name)
+                await api.send(
+                    "alice", group, random.randbytes(PAYLOAD_BYTES), client_msg_no=name, no_persist=no_persist
+                )
             except ApiError as refusal:
                 assert refusal.status == 503, refusal
                 refused += 1
@@ -111,4 +126,33 @@ async def test_a_full_disk_causes_no_outage_and_writes_resume_when_old_messages_
         for node in nodes:
             while await asyncio.to_thread(refuses, node):
                 await asyncio.sleep(0.1)
+        await api.send("alice", "g1", b"more")
+
+
+async def test_a_backlog_that_has_filled_the_disk_is_reported_and_one_command_frees_its_space(
+    node_with_dead_webhook: NodeProcess,
+) -> None:
+    node = node_with_dead_webhook
+    async with open_api(node.http_url) as api:
+
+        async def problems() -> set[str]:
+            return {each["name"] for each in (await api.get("/cluster/status"))["troubles"]}
+
+        await api.post("/bot", {"uid": "helper", "url": f"http://127.0.0.1:{free_port()}/"})
+        for number in range(GROUPS):
+            await api.create(f"g{number}", ["alice", "bob", "helper"])
+        # Only the queues keep messages that are not stored.
+        for _ in range(30):
+            await api.send("alice", "g0", random.randbytes(PAYLOAD_BYTES), no_persist=True)
+        while "backlog" not in await problems():
+            await asyncio.sleep(0.1)
+        assert not await asyncio.to_thread(refuses, node)
+
+        await fill(api, {f"g{number}": set() for number in range(GROUPS)}, no_persist=True)
+        assert await asyncio.to_thread(refuses, node)
+        command = [sys.executable, "-m", "wukong", "backlog", "discard", "--all", "--yes", "--api", node.http_url]
+        done = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, check=True)
+        assert "discarding webhook" in done.stderr and "bot:helper: " in done.stdout
+        while await asyncio.to_thread(refuses, node) or "backlog" in await problems():
+            await asyncio.sleep(0.1)
         await api.send("alice", "g1", b"more")

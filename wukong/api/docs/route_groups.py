@@ -64,7 +64,11 @@ ROUTE_GROUPS: Final = (
         "/channel/slow_mode /user/send_ban /channel/send_ban /channel/blacklist /channel/whitelist",
     ),
     WEBHOOK_REQUESTS,
-    RouteGroup("Webhooks", "Events that your backend rejected", "/webhook"),
+    RouteGroup(
+        "Webhooks",
+        "Events that your backend rejected, and the backlogs of the webhook, bots and plugins",
+        "/webhook /backlog",
+    ),
     RouteGroup("Bots and plugins", "Programs that answer for users", "/bot /plugin /user/update_plugin_no"),
     RouteGroup(
         "Retention and erasure",

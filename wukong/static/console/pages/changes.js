@@ -57,6 +57,7 @@ const CHANGE_NAMES = {
   "/channel/slow_mode": "Slow mode changed",
   "/webhook/refused/repeat": "Webhook events sent again",
   "/webhook/refused/drop": "Webhook events dropped",
+  "/backlog/discard": "Backlog discarded",
   "/cluster/member/add": "Node added",
   "/cluster/member/remove": "Node removed",
   "/cluster/member/replace": "Node replaced",
