@@ -26,7 +26,7 @@ NGINX_HEADER = f"""\
 #   wss://im.example.com/ws            WebSocket clients
 #   im.example.com:5100                TCP clients
 #   https://im.example.com/wukong-files/
-#   https://im.example.com/wukong/     HTTP API, only for backends at 127.0.0.1 and in 10.0.0.0/8
+#   https://im.example.com/wukong/     HTTP API, only for backends on this machine
 #   https://im.example.com/console/web/
 #   https://im.example.com/            your own pages and backend, such as examples/team-chat
 #

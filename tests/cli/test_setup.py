@@ -158,7 +158,88 @@ def test_it_says_that_nginx_shares_an_api_without_a_token(machine: Machine) -> N
     assert not any("managerToken" in note for note in machine.set_up()["notes"])
     del machine.settings["managerToken"]
     (note,) = (note for note in machine.set_up()["notes"] if "managerToken" in note)
-    assert "10.0.0.0/8" in note
+    assert "every address that nginx allows" in note
+
+
+MOVED = {
+    "external.wsAddr": "wss://chat.example.org:8443/socket",
+    "external.tcpAddr": "chat.example.org:6100",
+    "httpAddr": "127.0.0.1:6001",
+    "manager.url": "https://chat.example.org:8443/admin",
+    "wukong.files.url": "https://chat.example.org:8443/media",
+    "wukong.files.maxBytes": 50 << 20,
+    "webhook.httpAddr": "http://127.0.0.1:9000/webhook",
+}
+EDITS = [
+    (SITE, "server {\n", "limit_conn_zone $binary_remote_addr zone=wukong_ws:10m;\nserver {\n"),
+    (SITE, "proxy_read_timeout 10m;", "proxy_read_timeout 5m;\n        limit_conn wukong_ws 100;  # ours"),
+    (SITE, "allow 127.0.0.1;", "include allowed.conf;\n        allow 192.0.2.7;"),
+    (SITE, "# Pass live metrics", "allow 192.0.2.8;\n        deny all;\n        # Pass live metrics"),
+    (SITE, "TLSv1.2 TLSv1.3;", "TLSv1.3;\n    location /wukong/user/ { if ($bad) { return 403; } }"),
+    (SITE, " ssl;", " ssl proxy_protocol;"),
+    (
+        STREAM,
+        "server {\n    listen ",
+        "limit_conn_zone $binary_remote_addr zone=t:10m;\nserver {\n    listen 192.0.2.1:",
+    ),
+    (STREAM, "proxy_timeout 10m;", "proxy_timeout 10m;\n    limit_conn t 100;"),
+    (MAIN, "worker_connections 50000;", "worker_connections 2000;"),
+]
+
+
+def edit(files: dict[str, str], edits: list[tuple[str, str, str]]) -> dict[str, str]:
+    files = {name: files[name] for name in (MAIN, SITE, STREAM)}
+    for name, old, new in edits:
+        assert old in files[name]
+        files[name] = files[name].replace(old, new, 1)
+    return files
+
+
+@pytest.mark.parametrize("edits", [[], EDITS], ids=["unedited", "edited"])
+def test_a_repeated_setup_changes_only_what_the_configuration_specifies(
+    machine: Machine, wukong: RunWukong, tmp_path: Path, edits: list[tuple[str, str, str]]
+) -> None:
+    machine.configure({"webhook.httpAddr": "http://127.0.0.1:8080/webhook"})
+    machine.set_up()
+    for name, text in edit(machine.files(), edits).items():
+        machine.write(name, text)
+    assert machine.set_up()["changed"] == []
+
+    (tmp_path / "fresh").mkdir()
+    fresh = Machine(wukong, tmp_path / "fresh")
+    for each in (machine, fresh):
+        each.configure(MOVED)
+        each.set_up()
+    assert edit(machine.files(), []) == edit(fresh.files(), edits)
+
+
+def test_locations_that_the_operator_has_closed_or_removed_stay_so(machine: Machine) -> None:
+    machine.set_up()
+    text = re.sub(r"(?s)location /wukong/ {.*?\n    }", "location /wukong/ { return 403; }", machine.files()[SITE])
+    text = re.sub(r"(?s)location /console/ {.*?\n    }", "", text)
+    machine.write(SITE, text)
+    assert any("doesn't serve the console" in note for note in machine.set_up()["notes"])
+    assert machine.files()[SITE] == text
+
+
+def test_the_console_and_the_backend_follow_the_configuration(machine: Machine) -> None:
+    machine.configure({"webhook.httpAddr": "http://127.0.0.1:8080/webhook"})
+    machine.set_up()
+    first = machine.files()[SITE]
+    machine.configure({"manager.on": False, "webhook.httpAddr": "https://hooks.example.org/"})
+    machine.set_up()
+    assert ":5300" not in machine.files()[SITE] and ":8080" not in machine.files()[SITE]
+    machine.configure({"manager.on": True, "webhook.httpAddr": "http://127.0.0.1:8080/webhook"})
+    machine.set_up()
+    assert machine.files()[SITE] == first
+
+
+def test_only_this_machine_reaches_the_api_unless_the_site_already_allows_more(machine: Machine) -> None:
+    machine.set_up()
+    assert re.findall("allow [^ ]*;", machine.files()[SITE]) == ["allow 127.0.0.1;"]
+    machine.write(SITE, machine.files()[SITE].replace("deny all;", "allow 10.0.0.0/8;\n        deny all;"))
+    result = machine.set_up()
+    assert result["changed"] == [] and any("10.0.0.0/8" in note for note in result["notes"])
 
 
 def test_a_webhook_at_the_servers_own_api_does_not_make_the_api_public(machine: Machine) -> None:

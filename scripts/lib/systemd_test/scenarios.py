@@ -128,6 +128,28 @@ def operate(machine: Machine, guide: Guide) -> None:
     say("ok: a typo fails `systemctl restart`")
 
 
+def lose_the_disk(machine: Machine) -> None:
+    """Replace the server's home with one that has only wk.yaml, as if that were put back on an unmounted disk."""
+    machine.run("""
+        systemctl stop wukong
+        mv /var/lib/wukong /var/lib/unmounted
+        install -d -o wukong -g wukong -m 700 /var/lib/wukong
+        cp -p /var/lib/unmounted/wk.yaml /var/lib/wukong
+        systemctl start wukong
+        for _ in $(seq 30); do systemctl show wukong -P StatusText | grep 'has had data' && break; sleep 1; done
+    """)
+    expect("/var/lib/wukong-marks", machine.run("systemctl show wukong -P StatusText"))
+    expect("START_EMPTY", machine.run("su - wukong -c 'wukong doctor'", succeeds=False))
+    machine.run("""
+        systemctl stop wukong
+        rm -r /var/lib/wukong
+        mv /var/lib/unmounted /var/lib/wukong
+        systemctl start wukong
+    """)
+    chat(machine, "find", "second.txt")
+    say("ok: without its disk, the server waits and says why")
+
+
 def check_closed_after_reboot(machine: Machine) -> None:
     machine.reboot()
     machine.run("systemctl is-active wukong nginx app wukong-backup.timer", succeeds=False)
@@ -196,7 +218,9 @@ def move_directories(machine: Machine) -> None:
         systemctl stop wukong
         cp -a /var/lib/wukong/wukongdata/files '{files}'
         sed -i 's|^  files:|&\\n    dir: {files}|' /var/lib/wukong/wk.yaml
+        sed -i 's|allow 127.0.0.1;|&\\n        allow 192.0.2.7;|' {lost_machine.SITE_FILE}
         wukong setup --yes --backups '{backups}'
+        grep 192.0.2.7 {lost_machine.SITE_FILE}
         systemctl daemon-reload; systemctl start wukong; systemctl start wukong-backup
         wukong backup verify '{backups}'
     """)
@@ -307,6 +331,7 @@ def run(work: Path, downloads: Downloads, wheel: Path | None, only: str | None) 
             install(machine, guide, wheel)
             use(machine, guide)
             operate(machine, guide)
+            lose_the_disk(machine)
             restore(machine, guide)
             prepare_new_machine(machine, guide)
             restore(machine, guide)

@@ -13,6 +13,7 @@ from wukong.cli.setup import nginx_neighbors as neighbors
 from wukong.cli.setup import nginx_site as site
 from wukong.cli.setup.nginx_files import Directive, Files
 from wukong.cli.setup.nginx_program import Nginx, find_nginx
+from wukong.cli.setup.nginx_update import update_file
 from wukong.cli.setup.plan import Plan
 from wukong.cli.setup.template import render
 from wukong.config import Config
@@ -58,17 +59,25 @@ def add_nginx(plan: Plan, config: Config, url: SplitResult, backend: str | None)
     others += [each._replace(options=[]) for each in existing if each.server.file == site_file and each.host == "::"]
     is_own_file = _HEADER.strip() in files.texts.get(site_file, "")
     pair = certificate or own_certificate(files.main.parent, host)
-    files.write(site_file, _HEADER + site.render_site(config, url, backend, pair, others, plan.notes))
+    generated = _HEADER + site.render_site(config, url, backend, pair, others, plan.notes)
+    updated = update_file(files.texts[site_file], generated, plan.notes) if is_own_file else None
+    files.write(site_file, updated or generated)
+    if re.search(r"^\s*allow 10\.0\.0\.0/8;", updated or "", re.MULTILINE):
+        plan.notes.append(
+            f"{site_file} allows all of 10.0.0.0/8, as earlier versions did for the API. Replace that range with the "
+            "addresses of your backends: docs/security.md#restrict-access-through-nginx"
+        )
     if certificate is None:
         plan.notes.append(_describe_missing_certificate(files.main.parent, host))
     _include(files, "http", site_file)
     _add_stream(plan, files, stream_file, site.render_stream(config, plan.notes), nginx)
-    _raise_limits(files, host)
+    _raise_limits(files, host, is_first_setup=updated is None)
 
     after = files.parse()
     listeners = neighbors.check_listeners(after, {site_file, stream_file})
     plan.takeovers += neighbors.find_takeovers(before, after, site_file, host)
-    plan.takeovers += neighbors.find_removed_sites(before, site_file, host, is_own_file=is_own_file)
+    if updated is None:
+        plan.takeovers += neighbors.find_removed_sites(before, site_file, host, is_own_file=is_own_file)
     if nginx is not None:
         plan.check = partial(_check_result, nginx)
         plan.ports_to_reopen = neighbors.check_ports_are_free(listeners)
@@ -174,8 +183,8 @@ def _add_stream(plan: Plan, files: Files, path: Path, server: str, nginx: Nginx 
             "On Debian, run `apt install libnginx-mod-stream` and then `wukong setup` again"
         )
         server = ""
-    if server or plan.read(path) is not None:
-        files.write(path, _HEADER + server)
+    if (old := plan.read(path)) is not None or server:
+        files.write(path, (old and server and update_file(old, server, plan.notes)) or _HEADER + server)
     if server:
         if not configuration.find("stream"):
             files.append("", "stream {\n}")
@@ -187,9 +196,11 @@ def _include(files: Files, block_name: str, path: Path) -> None:
         files.append(block_name, f"include {path};")
 
 
-def _raise_limits(files: Files, host: str) -> None:
-    files.raise_limit("events", "worker_connections", site.CONNECTIONS)
-    files.raise_limit("", "worker_rlimit_nofile", site.OPEN_FILES)
+def _raise_limits(files: Files, host: str, *, is_first_setup: bool) -> None:
+    # Later, a lower limit is the operator's choice.
+    if is_first_setup:
+        files.raise_limit("events", "worker_connections", site.CONNECTIONS)
+        files.raise_limit("", "worker_rlimit_nofile", site.OPEN_FILES)
     bucket_bytes = 1 << (len(host) + _BUCKET_OVERHEAD_BYTES - 1).bit_length()
     if bucket_bytes > _DEFAULT_BUCKET_BYTES or files.parse().find("http", "server_names_hash_bucket_size"):
         files.raise_limit("http", "server_names_hash_bucket_size", bucket_bytes)

@@ -7,6 +7,7 @@ from typing import Final
 from urllib.parse import SplitResult, urlsplit
 
 from wukong.cli.setup.nginx_neighbors import ALL_IPV4, HTTP_PORT, Listener, choose_hosts, format_address
+from wukong.cli.setup.nginx_update import NO_CONSOLE
 from wukong.cli.setup.template import render
 from wukong.config import Config
 from wukong.config.values import Address
@@ -54,7 +55,7 @@ def render_site(
         notes.append("all clients will appear to come from nginx's IP address; add it to wukong.trustedProxies")
     if not config.manager_token:
         notes.append(
-            "managerToken is NOT SET, so every machine in 10.0.0.0/8 can read and send all messages at "
+            "managerToken is NOT SET, so every address that nginx allows can read and send all messages at "
             f"https://{url.netloc}/wukong/. Unless the service's variables set it, add it before you reload nginx"
         )
     backend = backend or _find_backend(config)
@@ -85,6 +86,7 @@ def render_site(
         upload_mib=-(-files.max_bytes // MIB) + 1,
         console=console_path and _upstream("manager.addr", config.manager.addr),
         console_path=console_path,
+        no_console="" if console_path else NO_CONSOLE,
         backend=backend and _check("--backend", backend, rf"({_HOST})(:\d+)?"),
         lacks_backend=not backend,
     )
