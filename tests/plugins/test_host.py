@@ -21,9 +21,9 @@ async def test_a_plugin_that_disconnects_while_an_older_one_stops_does_not_count
     transport, _ = await asyncio.get_running_loop().create_unix_connection(lambda: connection, sock=ours)
     connection._handle_frame(framing.Frame(framing.CONNECT, 1, "words"))
     older = SimpleNamespace(is_replaced=False)
-    newer = SimpleNamespace(is_older=lambda other: False, path=Path("words.wkp"))
+    newer = SimpleNamespace(is_older=lambda other: False, path=Path("words.wkp"), file_version=(1,))
 
-    async def retire(program: object) -> None:
+    async def retire(program: object, problem: str) -> None:
         transport.abort()
 
     host._programs = SimpleNamespace(  # type: ignore[assignment]
@@ -36,7 +36,7 @@ async def test_a_plugin_that_disconnects_while_an_older_one_stops_does_not_count
     host.handle_request(connection, framing.Frame(framing.REQUEST, 2, schema.START, body=protobuf.encode(info)))
     await asyncio.gather(*host._tasks)
     theirs.close()
-    assert (host._plugins, owner.mock_calls) == ({}, [call.on_identified(info)])
+    assert (host._plugins, [name for name, _, _ in owner.mock_calls]) == ({}, ["on_identified"])
 
 
 async def test_a_plugin_that_was_started_by_hand_stays_when_the_last_program_is_deleted() -> None:

@@ -13,13 +13,15 @@ import pytest
 from tests.plugins.environment import PluginEnvironment
 from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
 from tests.pre_send_hooks.fake_hooks import FakeHookClient, make_request
+from tests.support.stack import NODE_ID
 from tests.support.waiting import until
 from wukong.api.monitoring.pre_send_hook_log import find_absent_plugins
 from wukong.channel.commands import PutPlugin
 from wukong.config.pre_send_hooks import PreSendHookConfig
-from wukong.plugins import connections, pre_send_hooks, programs, service
+from wukong.plugins import connections, inventory, pre_send_hooks, programs, service
 from wukong.plugins.connections import PluginConnection
 from wukong.plugins.pre_send_hooks import PluginHooks
+from wukong.pre_send_hooks import pipeline
 from wukong.pre_send_hooks.hook import HookConfig, PreSendHook
 from wukong.pre_send_hooks.messages import HookFailed
 from wukong.pre_send_hooks.pipeline import Decision, PreSendHooks
@@ -39,7 +41,14 @@ class HookEnvironment(PluginEnvironment):
 
     def configure(self, plugin: str = "probe", *, refuses: bool = True, timeout_ms: int = 20_000) -> None:
         self.chain.configure({plugin: HookConfig(0, timeout_ms, refuses, frozenset(), includes_api=False)})
+        self.plugin_hooks.listed = [plugin]
         self.plugin_hooks.update()
+
+    def record_gaps(self) -> list[bool]:
+        """Get a list that gains an item whenever a worker would start to store messages unchecked."""
+        gaps: list[bool] = []
+        self.chain.on_change.append(lambda: self.chain.scopes or gaps.append(True))
+        return gaps
 
     async def until_setting_up(self, starts_count: int = 1) -> None:
         await until(lambda: sum(line.startswith("started") for line in recorded_lines(self.folder)) == starts_count)
@@ -211,15 +220,112 @@ async def test_a_broken_plugin_holds_messages_back_only_while_it_is_required(
 
     env.configure(refuses=False)
     assert (await env.ask(b"bad"), env.absent()) == (Decision(), {"probe": False})
-    env.configure("misspelled")
-    assert (await env.ask(b"bad"), env.absent("misspelled")) == (Decision(), {"misspelled": False})
-    env.configure()
-    assert env.absent() == {"probe": True}
+    env.configure("misspelled", timeout_ms=10)
+    assert env.absent("misspelled") == {"misspelled": True, "probe": True}
 
+    env.configure()
     away = path.rename(path.with_suffix(".away"))
-    await until(lambda: not env.names)
+    await env.plugins.scan()
+    assert env.absent() == {"probe": True}, "it is listed"
+    env.configure("misspelled", refuses=False)
+    assert not env.names
     away.rename(path)
     await until(lambda: env.names)
+
+
+async def test_a_broken_plugin_without_an_entry_holds_messages_back_until_it_is_uninstalled(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    path = install_fake_plugin(env.folder)
+    await env.until_followed()
+    gaps = env.record_gaps()
+    path.chmod(0o600)
+    await until(lambda: env.plugins.problems)
+    with pytest.raises(HookFailed):
+        await env.ask(b"bad")
+    assert not gaps
+    await env.plugins.remove("probe")
+    assert (await env.ask(b"bad"), env.chain.scopes, path.exists()) == (Decision(), [], False)
+
+
+@pytest.mark.parametrize(("methods", "reason"), [(("Send",), 13), (("Route",), 0)])
+async def test_a_message_waits_until_a_new_program_has_said_whether_it_checks_messages(
+    quick_starts: None, env: HookEnvironment, methods: tuple[str, ...], reason: int
+) -> None:
+    install_fake_plugin(env.folder, "other", file="probe", methods=("Route",))
+    await until(lambda: env.plugins.running and not env.chain.scopes)
+    path = install_fake_plugin(env.folder, methods=methods)
+    path.chmod(0o600)
+    await env.plugins.scan()
+    check = asyncio.ensure_future(env.ask(b"bad"))
+    await until(lambda: env.plugins.problems)
+    assert (check.done(), env.absent("")) == (False, {"probe.wkp": True})
+    path.chmod(0o700)
+    assert (await check).reason == reason
+
+
+async def test_a_program_that_never_connects_holds_messages_back_for_a_limited_time_unless_it_is_listed(
+    env: HookEnvironment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pipeline, "PROGRAM_WAIT_S", 0)
+    install_fake_plugin(env.folder).chmod(0o600)
+    await env.plugins.scan()
+    with pytest.raises(HookFailed, match="still starting"):
+        await env.ask(b"bad")
+    monkeypatch.setattr(inventory, "IDENTIFY_TIMEOUT_S", 0)
+    await env.plugins.scan()
+    assert await env.ask(b"bad") == Decision()
+    env.configure(timeout_ms=10)
+    with pytest.raises(HookFailed):
+        await env.ask(b"bad")
+
+
+async def test_a_filter_of_another_node_holds_messages_back_until_its_file_is_deleted_there(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    def own_row() -> bytes:
+        return env.plugins.known_plugins()["probe"][1].value
+
+    path = install_fake_plugin(env.folder)
+    await env.until_followed()
+    installed = own_row()
+    await env.stack.node.execute(0, PutPlugin(NODE_ID + 1, "probe", installed))
+    path.unlink()
+    await until(lambda: own_row() != installed)
+    assert env.absent() == {"probe": True}
+    await env.stack.node.execute(0, PutPlugin(NODE_ID + 1, "probe", own_row()))
+    await until(lambda: not env.chain.scopes)
+
+
+async def test_a_filter_whose_file_now_provides_another_plugin_is_no_longer_required(
+    quick_starts: None, env: HookEnvironment
+) -> None:
+    install_fake_plugin(env.folder)
+    await env.until_followed()
+    install_fake_plugin(env.folder, "other", file="probe")
+    await until(lambda: env.names == ["other"])
+
+
+async def test_a_filter_that_was_started_by_hand_holds_messages_back_until_it_is_uninstalled(
+    quick_starts: None, env: HookEnvironment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(service, "ABSENT_LIMIT_S", -1)
+    install_fake_plugin(env.folder, "other", methods=("Route",))
+    await until(lambda: env.plugins.running)
+    program = install_fake_plugin(env.folder / "away")
+    options = "--socket", env.plugins._host._programs._socket, "--sandbox", env.folder
+    process = await asyncio.create_subprocess_exec(program, *options, cwd=env.folder)
+    try:
+        await until(lambda: all(state.followers.positions for state in env.stack.node.states))
+    finally:
+        process.kill()
+        await process.wait()
+    await until(lambda: "probe" not in env.plugins.running)
+    env.plugins._remove_absent()
+    await env.plugins.scan()
+    assert env.absent() == {"probe": True}
+    await env.plugins.remove("probe")
+    assert not env.chain.scopes
 
 
 @pytest.mark.parametrize("is_older_late", [False, True])
@@ -236,14 +342,13 @@ async def test_the_older_file_takes_over_without_a_gap_when_the_newer_is_deleted
     first, second = (newer, older) if is_older_late else (older, newer)
     first.rename(env.folder / first.name)
     await until(files)
-    changes: list[list[str]] = []
-    env.chain.on_change.append(lambda: changes.append(env.names))
+    gaps = env.record_gaps()
     second.rename(env.folder / second.name)
     await until(lambda: files() == ["new.wkp"] and "newer" in str(env.plugins.problems))
     (env.folder / newer.name).unlink()
     await until(lambda: files() == ["old.wkp"])
     assert not env.plugins.problems
-    assert not changes, "a worker would store messages unchecked in between"
+    assert not gaps
 
 
 async def test_a_required_plugin_stays_in_force_while_its_file_is_renamed(
@@ -252,12 +357,11 @@ async def test_a_required_plugin_stays_in_force_while_its_file_is_renamed(
     env.configure()
     path = install_fake_plugin(env.folder)
     await env.until_followed()
-    changes: list[list[str]] = []
-    env.chain.on_change.append(lambda: changes.append(env.names))
+    gaps = env.record_gaps()
     path.rename(path.with_stem("renamed"))
     await env.until_setting_up(2)
     assert (await env.ask(b"bad")).reason == 13
-    assert not changes, "messages would be stored unchecked in between"
+    assert not gaps
 
 
 async def test_a_message_that_crashes_a_plugin_is_refused_and_the_plugin_restarts_without_a_pause(
@@ -376,7 +480,6 @@ async def test_a_required_plugin_whose_ready_line_is_early_gets_its_configuratio
     env.configure()
     env.hold_setup()
     install_fake_plugin(env.folder, ready_line="early")
-    await until(lambda: env.names)
     assert (await env.ask(b"bad")).reason == 13
     assert recorded_lines(env.folder).count('config {"words":"bad"}') == 1
 
@@ -451,16 +554,16 @@ async def test_a_required_plugin_behind_a_script_gets_no_message_during_its_setu
     install_behind_script(env.folder)
     await env.until_setting_up()
     await assert_a_message_waits_for_the_setup(env, hold)
-    changes: list[list[str]] = []
-    env.chain.on_change.append(lambda: changes.append(env.names))
+    gaps = env.record_gaps()
     os.kill(env.connection.pid, signal.SIGKILL)
     await env.until_setting_up(2)
-    assert not changes, "messages would be stored unchecked in between"
+    assert not gaps
 
 
 async def test_a_plugin_behind_a_script_needs_no_ready_line_unless_it_is_required(
     quick_starts: None, env: HookEnvironment
 ) -> None:
+    env.configure(refuses=False)
     env.hold_setup()
     install_behind_script(env.folder)
     await env.until_followed()
@@ -472,8 +575,6 @@ async def test_a_frozen_plugin_behind_a_script_is_killed_and_restarted(
     monkeypatch.setattr(connections, "FROZEN_S", 0.1)
     install_behind_script(env.folder)
     await env.until_followed()
-    # Behind a script, a plugin counts as ready before it has recorded its start.
-    await env.until_setting_up()
     frozen = env.connection
     os.kill(frozen.pid, signal.SIGSTOP)
     with pytest.raises(HookFailed):

@@ -6,6 +6,7 @@ import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from tests.plugins.environment import LUNCH, PluginEnvironment
@@ -13,11 +14,13 @@ from tests.plugins.fake_plugin import install_fake_plugin, recorded_lines
 from tests.support.stack import NODE_ID
 from tests.support.waiting import until
 from wukong.channel.commands import PutChannel, PutPlugin
+from wukong.channel.integrations.plugins import ON_EACH_NODE
 from wukong.errors import Unavailable
 from wukong.plugins import programs, service
 from wukong.plugins.connections import listen
 from wukong.plugins.framing import PluginCallFailed
-from wukong.plugins.schema import HttpRequest, RecvPacket
+from wukong.plugins.programs import SEARCH_PLUGIN
+from wukong.plugins.schema import HttpRequest, PluginInfo, RecvPacket
 
 
 @pytest.fixture
@@ -125,10 +128,10 @@ async def test_the_removal_of_an_absent_plugin_is_proposed_and_logged_once(
     path.unlink()
     await until(lambda: "probe" in env.plugins._absent)
     env.plugins._absent["probe"] = float("-inf")
-    await until(lambda: told)
+    await until(lambda: len(told) == 2)
     for _ in range(3):
-        env.plugins._remove_absent(set())
-    assert told == [PutPlugin(NODE_ID, "probe")]
+        env.plugins._remove_absent()
+    assert told[1:] == [PutPlugin(NODE_ID, "probe")]
     assert caplog.text.count("removing the plugin probe") == 1
 
 
@@ -245,6 +248,18 @@ async def test_a_node_waits_for_a_plugin_that_was_already_stopping(env: PluginEn
     await env.stop()
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
+
+
+@pytest.mark.slow
+async def test_the_search_plugin_never_runs_and_leaves_no_queue(env: PluginEnvironment) -> None:
+    info = msgspec.msgpack.encode(PluginInfo(SEARCH_PLUGIN, "search.wkp", ["PersistAfter"]))
+    await env.stack.node.execute(0, PutPlugin(NODE_ID, SEARCH_PLUGIN, info, ON_EACH_NODE))
+    install_fake_plugin(env.folder, SEARCH_PLUGIN, file="search", methods=("PersistAfter", "Route"))
+    install_fake_plugin(env.folder, SEARCH_PLUGIN, file=f"{SEARCH_PLUGIN}-linux-amd64")
+    supervised = env.plugins._host._programs._programs
+    await until(lambda: any(each.is_replaced for each in supervised.values()) and not env.plugins.known_plugins())
+    assert (list(supervised), env.plugins.running, env.plugins.problems) == (["search.wkp"], {}, {})
+    assert not env.plugins.inventory.unidentified_files()
 
 
 def test_only_program_files_are_found(tmp_path: Path) -> None:

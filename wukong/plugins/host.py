@@ -2,18 +2,18 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from wukong.errors import WukongError
 from wukong.plugins import framing, schema
 from wukong.plugins.connections import FROZEN_S, PluginConnection, listen
 from wukong.plugins.framing import Frame, PluginCallFailed
-from wukong.plugins.programs import STOP_TIMEOUT_S, PluginPrograms, Program, ProgramOwner
-from wukong.plugins.schema import PluginInfo
+from wukong.plugins.programs import SEARCH_PLUGIN, STOP_TIMEOUT_S, PluginPrograms, Program, ProgramOwner
+from wukong.plugins.schema import PluginInfo, ProgramInfo
 from wukong.util import protobuf
 from wukong.util.protobuf import ProtobufMessage
 from wukong.util.tasks import TaskSet
@@ -33,10 +33,10 @@ class PluginOwner(ProgramOwner, Protocol):
     call_handlers: dict[str, CallHandler]
     is_required: Callable[[str], bool]
 
-    def on_identified(self, info: PluginInfo) -> None:
+    def on_identified(self, info: ProgramInfo) -> None:
         """A program has described itself. `on_connected` follows, unless a newer one provides the same plugin."""
 
-    def on_connected(self, info: PluginInfo) -> None: ...
+    def on_connected(self, info: ProgramInfo) -> None: ...
 
     def on_disconnected(self, name: str) -> None: ...
 
@@ -94,10 +94,11 @@ class PluginHost:
         else:
             self._tasks.start(self._answer(connection, frame, request))
 
-    async def _start_plugin(self, connection: PluginConnection, frame: Frame, info: PluginInfo) -> None:
+    async def _start_plugin(self, connection: PluginConnection, frame: Frame, request: PluginInfo) -> None:
         """Handle a plugin's start request: register its connection and answer.
 
         Of several programs with the same plugin name, the newest file wins."""
+        info = ProgramInfo(*astuple(request), None)
         if not info.no or info.no != connection.plugin:
             connection.respond(frame.number, framing.FAILED, b"no plugin connected under this name")
             return
@@ -105,12 +106,20 @@ class PluginHost:
         if program is not None:
             self._programs.record_connected(program, connection)
             # The node finds the file by this name later, and a wrapper script or a link would report another.
-            info = replace(info, name=program.path.name)
+            info = replace(info, name=program.path.name, file_version=program.file_version)
         self._owner.on_identified(info)
+        if info.no == SEARCH_PLUGIN:
+            connection.respond(frame.number, framing.FAILED, b"the server answers the search endpoints itself")
+            # A wrapper script may run other plugins too.
+            if program is not None and program.process and program.process.pid == connection.pid:
+                await self._programs.retire(program)
+            return
         for other in self._programs.programs_of(info.no):
             if program is not None and other is not program and not other.is_replaced:
                 older, newer = (program, other) if program.is_older(other) else (other, program)
-                await self._programs.retire(older)
+                await self._programs.retire(
+                    older, "a newer executable provides the same plugin; delete this older file"
+                )
                 if newer is other:
                     return
         # If the connection ended meanwhile, `handle_disconnect` did not know the plugin yet and reported nothing.
@@ -171,10 +180,10 @@ class PluginHost:
         if (connection := self._plugins.get(plugin)) is not None:
             connection.call_receive(protobuf.encode(packet))
 
-    async def remove(self, plugin: str) -> None:
+    async def remove(self, plugin: str, files: Collection[str]) -> None:
         """Delete a plugin's program file and stop it, when an operator uninstalls it. Raises PluginCallFailed."""
         try:
-            await self._programs.remove(plugin)
+            await self._programs.remove(plugin, files)
         except OSError as error:
             raise PluginCallFailed(str(error)) from None
 

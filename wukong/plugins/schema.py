@@ -44,6 +44,13 @@ class PluginInfo(ProtobufMessage):
     config_template: ConfigTemplate | None = None
 
 
+class ProgramInfo(PluginInfo):
+    """A plugin's description with the file that it ran from, as the plugin table stores it."""
+
+    file_version: tuple[int, ...] | None = ()
+    """None if the plugin was started by hand; empty if unknown."""
+
+
 class Started(ProtobufMessage):
     """The node's answer to a plugin's start request: node id, data directory and the plugin's configuration."""
 

@@ -421,13 +421,6 @@ NODE_CASES = {
             "warning the plugin misspelled is not running on node 7 as a pre-send hook; messages are stored unchecked",
         ],
     ),
-    "the search plugin": (
-        NodeMetrics(has_search_plugin=True),
-        [
-            "warning the plugin wk.plugin.search replaces the built-in search, and can show messages that users may "
-            "not read"
-        ],
-    ),
     "a bot that does not respond": (
         NodeMetrics(bots_failing=[FailingProgram("helper\n", "HTTP 503", 700)]),
         ["warning the bot helper\\n has not responded for 11 min: HTTP 503"],

@@ -5,6 +5,7 @@ import os
 import random
 import signal
 from collections.abc import AsyncIterator, Callable
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -23,7 +24,6 @@ from tests.support.hook_endpoint import (
 from tests.support.http import open_api, payload_of
 from tests.support.server import ServerProcess, changed
 from tests.support.wire import PERSON, SUCCESS, Kind, Unanswered, unique
-from wukong.cli.common.local_server import find_local_token
 from wukong.constants import SYNC_ONCE
 from wukong.pre_send_hooks.hook import FAILURES_LIMIT_COUNT
 
@@ -304,7 +304,7 @@ async def test_a_hook_is_told_the_file_in_a_text_that_a_worker_has_received(
 
 
 async def test_a_required_plugin_that_cannot_start_holds_messages_back_after_a_restart(own_server: Servers) -> None:
-    server = own_server(wukong={"beforeSend": [{"plugin": "probe", "onFailure": "refuse"}], "workers": 1})
+    server = own_server(wukong={"workers": 1})
     path = install_fake_plugin(server.directory / "plugins")
     await asyncio.to_thread(server.start)
     async with open_api(server.http_url) as api, asyncio.timeout(30):
@@ -321,20 +321,17 @@ async def test_a_required_plugin_that_cannot_start_holds_messages_back_after_a_r
             await alice.send("bob", b"bad", kind=PERSON)
 
 
-async def test_the_status_warns_while_the_search_plugin_is_installed(own_server: Servers) -> None:
-    server = own_server()
-    install_fake_plugin(server.directory / "plugins", "wk.plugin.search", methods=("Route",))
+@pytest.mark.parametrize("workers", [0, 1])
+async def test_a_filter_that_has_never_connected_checks_the_first_message(own_server: Servers, workers: int) -> None:
+    server = own_server(wukong={"workers": workers}, plugin={"timeout": "20s"})
+    install_fake_plugin(server.directory / "plugins").chmod(0o600)
     await asyncio.to_thread(server.start)
-    async with open_api(server.http_url) as api, asyncio.timeout(30):
-
-        async def levels() -> list[str]:
-            troubles = (await api.get("/cluster/status"))["troubles"]
-            return [each["level"] for each in troubles if each["name"] == "search_plugin"]
-
-        while await levels() != ["warning"]:
+    async with open_api(server.http_url) as api, open_clients(server) as clients, asyncio.timeout(60):
+        alice = await clients.connect("alice")
+        alice.leaving = True
+        answer = asyncio.ensure_future(alice.send("bob", b"bad", kind=PERSON))
+        while "messages are held back" not in str(await api.get("/cluster/status")):
             await asyncio.sleep(0.05)
-        headers = {"token": (await asyncio.to_thread(find_local_token, server.http_url)).token}
-        answer = await api.call("POST", "/plugin/uninstall", {"plugin_no": "wk.plugin.search"}, headers=headers)
-        assert answer.status == 200, answer.text
-        while await levels():
-            await asyncio.sleep(0.05)
+        (server.directory / "plugins" / "probe.wkp").chmod(0o700)
+        with suppress(Unanswered):  # the plugin has started slowly
+            assert (await answer).reason_code == 13

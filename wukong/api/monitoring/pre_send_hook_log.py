@@ -94,7 +94,10 @@ def hook_statuses(hooks: PreSendHooks) -> list[HookStatus]:
 
 
 def find_absent_plugins(hooks: PreSendHooks, entries: Iterable[PreSendHookConfig]) -> dict[str, bool]:
-    """The plugins in `wukong.beforeSend` that check no messages now, each with whether it holds messages back."""
-    connected = {hook.name for hook in hooks.hooks if hook.is_connected.is_set()}
-    refusing = {hook.name for hook in hooks.hooks if hook.refuses_on_failure}
-    return {each.plugin: each.plugin in refusing for each in entries if each.plugin and each.plugin not in connected}
+    """The plugins that should check messages but don't, each with whether it holds messages back."""
+    names = {hook.name for hook in hooks.hooks}
+    return (
+        {each.plugin: False for each in entries if each.plugin and each.plugin not in names}
+        | {hook.name: hook.refuses_on_failure for hook in hooks.hooks if not hook.is_connected.is_set()}
+        | dict.fromkeys(hooks.awaited_programs, True)
+    )

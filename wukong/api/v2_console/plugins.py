@@ -125,14 +125,7 @@ class PluginRoutes:
     @for_methods(METHODS, "/plugins/{plugin}/{path:.*}", for_back_ends=False, for_admins=True)
     async def call(self, request: web.Request) -> dict[str, Any] | web.Response:
         """Forward a request to a plugin's own endpoint, and return its response."""
-        return await self.forward(request, request.match_info["plugin"], "/" + request.match_info["path"])
-
-    def is_installed(self, plugin: str) -> bool:
-        """Whether any node has the plugin."""
-        return bool(self._admin.nodes_of(plugin))
-
-    async def forward(self, request: web.Request, plugin: str, path: str) -> web.Response:
-        """Forward an HTTP request to a plugin, without its credential headers, and return the plugin's response."""
+        plugin, path = request.match_info["plugin"], "/" + request.match_info["path"]
         headers = {
             "-".join(part.capitalize() for part in name.split("-")): request.headers[name]
             for name in request.headers
