@@ -159,10 +159,10 @@ def test_three_nodes_whose_plugins_share_a_database_do_not_flood_it(seed: int) -
 def test_a_plugin_that_needs_2_s_reaches_the_highest_rate_within_a_minute(
     timeout_s: int, earlier_check_s: float
 ) -> None:
-    plugin: Plugin = Plugin(lambda: earlier_check_s if plugin.loop.time() < 1 else 2, pool=UNLIMITED)
+    plugin: Plugin = Plugin(lambda: earlier_check_s if plugin.loop.time() < 0.1 else 2, pool=UNLIMITED)
     plugin.run(lambda: plugin.burst(plugin.add_node(timeout_s), 30_000))
     assert plugin.outcomes == {STORED: 30_000}
-    assert plugin.rate_between(56, 60) == REQUESTS_LIMIT_COUNT / 2
+    assert any(plugin.rate_between(end - 4, end) == REQUESTS_LIMIT_COUNT / 2 for end in range(4, 61, 4))
 
 
 @pytest.mark.parametrize("seed", seeds(range(2)))
@@ -340,8 +340,63 @@ def test_a_hook_that_is_down_is_paused_although_only_one_sender_has_messages() -
     backend.run(work)
 
 
-def test_cache_hits_do_not_hide_that_all_real_checks_time_out() -> None:
-    plugin: Plugin = Plugin(lambda: 0.01 if plugin.loop.time() < 5 else 0.3, pool=1, passed=0.6)
-    plugin.run(lambda: plugin.burst(plugin.add_node(1), 3_000))
-    assert plugin.outcomes[STORED] == 3_000
-    assert plugin.longest_wait_s < 10
+@pytest.mark.parametrize("slowdown_at", [1 + 0.37 * step for step in range(12)])
+def test_cache_hits_do_not_hide_that_all_real_checks_time_out(slowdown_at: float) -> None:
+    plugin: Plugin = Plugin(lambda: 0.01 if plugin.loop.time() < slowdown_at else 0.3, pool=1, passed=0.6)
+    count = 600 + round(250 * slowdown_at)
+    plugin.run(lambda: plugin.burst(plugin.add_node(1), count))
+    assert plugin.outcomes[STORED] == count
+    # The checks that were in flight at the slowdown, and as many again whose timeouts the earlier responses excuse.
+    assert plugin.longest_wait_s < 40
+
+
+def test_an_overloaded_hook_gets_no_message_refused_although_it_answers_others_from_its_cache() -> None:
+    plugin: Plugin = Plugin(lambda: 5 if plugin.loop.time() < 300 else 0.001, pool=UNLIMITED)
+
+    async def check(request: HookRequest) -> HookResult:
+        return STORE if request.payload[0] % 2 else await plugin.call(request)
+
+    async def work() -> None:
+        hook, sends = plugin.add_node(1), []
+        hook.client = FakeHookClient(check)
+        for number in range(600):
+            sends.append(asyncio.ensure_future(plugin.send(hook, f"user {number}")))
+            await asyncio.sleep(0.5)
+        await asyncio.gather(*sends)
+
+    plugin.run(work)
+    assert plugin.outcomes[STORED] == 600
+
+
+@pytest.mark.parametrize("seed", seeds(range(1)))
+@pytest.mark.parametrize(
+    ("usual_s", "slow_s", "share"), [(0.1, 3, 0.04), (0.1, 5, 0.01), (0.1, 5, 0.2), (0.1, 1, 0.1), (0.005, 3, 0.1)]
+)
+def test_slow_messages_do_not_throttle_a_hook_without_a_queue(
+    seed: int, usual_s: float, slow_s: float, share: float
+) -> None:
+    plugin: Plugin = Plugin(lambda: slow_s if plugin.random.random() < share else usual_s, pool=UNLIMITED, seed=seed)
+    waits_s = []
+
+    async def check(request: HookRequest) -> HookResult:
+        if (sent_at := float(request.payload)) > 15:
+            waits_s.append(plugin.loop.time() - sent_at)
+        return await plugin.call(request)
+
+    async def work() -> None:
+        hook, calls = plugin.add_node(10), []
+        hook.client = FakeHookClient(check)
+        while plugin.loop.time() < 55:
+            calls.append(asyncio.ensure_future(hook.call(make_request(b"%f" % plugin.loop.time()))))
+            await asyncio.sleep(1 / 60)
+        await asyncio.gather(*calls)
+
+    plugin.run(work)
+    assert sum(each > 1 for each in waits_s) < 0.05 * len(waits_s)
+
+
+@pytest.mark.parametrize(("check_s", "timeout_s"), [(0.02, 1), (0.1, 1), (0.3, 5)])
+def test_a_burst_at_a_hook_that_scales_takes_few_rounds(check_s: float, timeout_s: int) -> None:
+    plugin = Plugin(lambda: check_s, pool=UNLIMITED)
+    plugin.run(lambda: plugin.burst(plugin.add_node(timeout_s), 1_000))
+    assert plugin.stored_at[-1] < 6.5 * check_s

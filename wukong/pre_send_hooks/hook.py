@@ -27,6 +27,7 @@ from wukong.pre_send_hooks.messages import (
     HookResult,
     HookUnreachable,
 )
+from wukong.pre_send_hooks.timeouts import TimeoutSpread
 from wukong.util.clock import Clock
 from wukong.util.log_throttle import LogThrottle
 from wukong.util.metrics import Histogram
@@ -174,6 +175,7 @@ class PreSendHook:
         self._retry_at = 0.0
         self._is_testing = False
         self._poison = PoisonDetector()
+        self._timeouts = TimeoutSpread()
         # Multiplies FAULTS_LIMIT_COUNT. It is the number of failures that harmless messages have recently had.
         self._patience = 1.0
         self._suspects: OrderedDict[int, _SuspectMessage] = OrderedDict()
@@ -238,21 +240,21 @@ class PreSendHook:
 
     async def _call_concurrently(self, request: HookRequest) -> HookOutcome:
         limit, queued_at = self._limits[_limit_key(request)], self.clock.monotonic()
-        load = await limit.acquire()
+        place = await limit.acquire()
         try:
             if self._has_waited_in_vain(request, queued_at):
                 return HookOutcome(SKIPPED)
             if not self._is_down:
-                return await self._request(request, limit, load)
+                return await self._request(request, limit, place.load)
             if self._is_testing or self.clock.monotonic() < self._retry_at:
                 return HookOutcome(SKIPPED)
             self._is_testing = True
             try:
-                return await self._request(request, limit, load)
+                return await self._request(request, limit, place.load)
             finally:
                 self._is_testing = False
         finally:
-            limit.release()
+            limit.release(place)
 
     def _has_waited_in_vain(self, request: HookRequest, queued_at: float) -> bool:
         """Whether a message has waited for a whole timeout, and the hook keeps failing on those of its sender.
@@ -268,7 +270,7 @@ class PreSendHook:
         """Send a suspect within the suspects' limit, so that it takes no other message's place if it hangs."""
         try:
             async with asyncio.timeout(PAUSE_S):
-                load = await self._suspects_limit.acquire()
+                place = await self._suspects_limit.acquire()
         except TimeoutError:
             return HookOutcome(SKIPPED)
         try:
@@ -277,9 +279,9 @@ class PreSendHook:
                 retry_at = max(retry_at, suspect.retry_at)
             if self.clock.monotonic() < retry_at:
                 return HookOutcome(SKIPPED)
-            return await self._request(request, self._suspects_limit, load)
+            return await self._request(request, self._suspects_limit, place.load)
         finally:
-            self._suspects_limit.release()
+            self._suspects_limit.release(place)
 
     async def _wait_for_plugin(self, request: HookRequest) -> None:
         while not self.is_connected.is_set():
@@ -293,6 +295,7 @@ class PreSendHook:
         # Among concurrent suspects, a failure may be another one's fault.
         can_blame = not is_isolated or limit.current_limit < 2
         timeout_s = self.timeout_ms / 1000
+        self._timeouts.new_messages_count += not is_isolated
         try:
             async with asyncio.timeout(timeout_s):
                 await self._wait_for_plugin(request)
@@ -301,6 +304,7 @@ class PreSendHook:
         except TimeoutError as timeout:
             if number and not is_isolated:
                 limit.record_timeout(load, timeout_s)
+                self._timeouts.record_timeout(request.from_uid, self.clock.monotonic())
                 # If other requests succeeded meanwhile, the hook is overloaded, not down.
                 if self._succeeded_at >= started_at:
                     self.reset_failures()
@@ -310,6 +314,7 @@ class PreSendHook:
                 error, was_sent = f"{timeout}; the timeout is {self.timeout_ms} ms", False
             else:
                 error, was_sent = f"no answer within {self.timeout_ms} ms", True
+                is_overload = self._timeouts.is_overloaded(self.clock.monotonic())
         except HookFailed as failure:
             error, was_sent = str(failure), not isinstance(failure, HookUnreachable)
             is_overload = isinstance(failure, HookOverloaded)
