@@ -7,6 +7,7 @@ import pytest
 from tests.config.loading import errors_of, load, without_file
 from wukong.config import masked_settings
 from wukong.config.line_numbers import with_line_numbers
+from wukong.config.changed_defaults import Site, forecast_changes
 from wukong.config.pre_send_hooks import PreSendHookConfig
 from wukong.errors import ConfigError
 
@@ -112,3 +113,19 @@ def test_a_variable_can_list_several_urls(separator: str) -> None:
     urls = ["http://a/hook?types=1,2", "https://b/hook"]
     config, _ = load("", WK_WUKONG_BEFORESEND=separator.join(urls))
     assert [hook.url for hook in config.wukong.pre_send_hooks] == urls
+
+
+@pytest.mark.parametrize(
+    ("text", "subjects"),
+    [
+        ("", []),
+        ("wukong.beforeSend: http://a/", ["wukong.beforeSend"]),
+        ("wukong.beforeSend: [{url: 'http://a/', onFailure: store}, 'http://b/']", ["wukong.beforeSend"]),
+        ("wukong.beforeSend: [{url: 'http://a/', onFailure: refuse}]", []),
+        ("wukong.beforeSend: [{plugin: a, onFailure: refuse}]", ["plugins"]),
+        ("plugin.install: 'http://a/wk.plugin.search-linux-amd64.wkp#sha256=0'", ["wk.plugin.search"]),
+    ],
+)
+def test_the_forecast_names_the_checks_that_will_hold_messages_back(text: str, subjects: list[str]) -> None:
+    found = [line.partition(":")[0] for line in forecast_changes(Site(load(text)[0], {}))]
+    assert [each for each in found if "plugin" in each or "beforeSend" in each] == subjects

@@ -33,7 +33,7 @@ async def test_tasks_acquire_in_order_and_a_cancelled_one_takes_no_place() -> No
     assert limit.in_flight == 0
 
 
-@pytest.mark.parametrize(("timeout_s", "expected"), [(5, [8, 32, 100, 100]), (1, [8, 19, 45, 100])])
+@pytest.mark.parametrize(("timeout_s", "expected"), [(5, [8, 26, 100, 100]), (1, [8, 15, 33, 77])])
 async def test_the_limit_starts_small_and_grows_as_fast_as_the_timeout_allows_while_tasks_wait(
     timeout_s: float, expected: list[int]
 ) -> None:

@@ -6,6 +6,7 @@ about features that the site doesn't use. It may read files, but writes nothing 
 release may be running.
 """
 
+import glob
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -97,3 +98,25 @@ def _webhook_queues(site: Site) -> Iterator[str]:
                 f"{path}: events are no longer dropped above {old_limit}, so a long outage of the backend can fill the "
                 f"disk. To keep the limit, set this to {old_limit} on every node"
             )
+
+
+@_change
+def _failing_checks(site: Site) -> Iterator[str]:
+    config = site.config
+    if config.cluster.is_front:
+        return
+    if config.wukong.pre_send_hooks and not config.states("wukong.beforeSend.onFailure"):
+        yield (
+            "wukong.beforeSend: while a hook fails, messages now wait instead of being stored unchecked. To keep "
+            "storing them, add onFailure: store to the hook's entry"
+        )
+    programs = [*config.plugin.install, *glob.glob("*.wkp", root_dir=config.plugins_dir)]  # ignores errors: a forecast
+    others = [each for each in programs if "wk.plugin.search" not in each]
+    if others or any(each.plugin for each in config.wukong.pre_send_hooks):
+        yield (
+            "plugins: messages now wait on every node where a plugin with Send is missing, broken or starting. Install "
+            "it on all nodes, and correct or remove entries of wukong.beforeSend that name no installed plugin"
+        )
+    if others != programs:
+        step = "Delete its file and its index" if config.wukong.search_on else "Set wukong.searchOn to true"
+        yield f"wk.plugin.search: the plugin is no longer started, and the server answers its endpoints. {step}"
