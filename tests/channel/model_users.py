@@ -565,6 +565,10 @@ class Users(Reminders):
         self._add_event({OFFLINE}, channel=command.channel, is_cmd=command.is_cmd, seq=command.seq, uids=uids)
         return Reply()
 
+    def _on_RecordAckPosition(self, command: commands.RecordAckPosition) -> Reply:
+        # No rule reads the position. tests/webhook/test_lost_sessions.py checks its row.
+        return Reply(REFUSED) if len(command.waiting) > 200 or len(command.last_ids) > 1_024 else Reply()
+
     def _on_AddDeadLetter(self, command: commands.AddDeadLetter) -> Reply:
         if not self.knows(command.kind):
             return Reply(REFUSED)

@@ -68,7 +68,7 @@ class FakeSessions:
         self.gateway.answer_login(number, reason, "", follows_v3=False)
         self.changed.set()
 
-    def logout(self, number: int, why: str, *, is_abrupt: bool = False) -> None:
+    def logout(self, number: int, why: str) -> None:
         self.logouts.append((number, self.logins[number].uid))
         self.ends.append((number, why))
         self.changed.set()

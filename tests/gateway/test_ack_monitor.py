@@ -5,7 +5,7 @@ import pytest
 from tests.support.clock import FakeClock
 from wukong.dispatch import login
 from wukong.dispatch.delivery_history import AckBuffer
-from wukong.gateway.ack_monitor import IN_FLIGHT_MS, REPORT_LIMIT_COUNT, AckMonitor
+from wukong.gateway.ack_monitor import PROPOSAL_MS, REPORT_LIMIT_COUNT, AckMonitor
 from wukong.gateway.messages import ToCore, Unacknowledged
 from wukong.gateway.retransmission import Retransmission, RetryPolicy
 from wukong.protocol.recv_frame import RecvView, SharedRecv
@@ -44,27 +44,26 @@ class Environment:
         return [seq for report in sent if not report.is_repeat for seq in report.seqs]
 
 
-@pytest.mark.parametrize(
-    ("why", "is_abrupt", "deadline_ms", "seqs"),
-    [
-        *((why, False, 0, [1, 3]) for why in (login.IDLE, login.SLOW, login.CONNECTION_LOST, login.REPLACED)),
-        *((why, False, 0, [1]) for why in (login.STOPPED, login.RECONNECT)),
-        (login.CLIENT_CLOSED, True, 0, [1, 3]),
-        (login.CLIENT_CLOSED, False, 0, []),
-        (login.CLIENT_CLOSED, False, 15_000, [1, 3]),
-        (login.KICKED, True, 15_000, []),
-    ],
-)
-def test_the_end_of_a_session_decides_what_is_reported(
-    why: str, is_abrupt: bool, deadline_ms: int, seqs: list[int]
-) -> None:
-    env = Environment(deadline_ms)
-    env.push(1, 2)
-    env.clock.ms += IN_FLIGHT_MS + 1
-    env.push(3)
+@pytest.mark.parametrize("why", login.EVENT_REASONS)
+def test_every_end_of_a_session_but_a_logout_by_the_server_reports_its_messages(why: str) -> None:
+    env = Environment()
+    env.push(1, 2, 3)
     env.windows.acknowledge(SESSION, 2)
-    env.monitor.end_session(SESSION, why, is_abrupt=is_abrupt)
-    assert (env.reported(), env.windows.windows) == (seqs, {})
+    env.monitor.end_session(SESSION, why)
+    assert (env.reported(), env.windows.windows) == ([] if why == login.KICKED else [1, 3], {})
+
+
+async def test_a_session_waits_until_its_messages_are_acknowledged_or_their_event_is_in_the_log() -> None:
+    env = Environment(15_000)
+    env.push(1, 2)
+    env.windows.acknowledge(SESSION, 1)
+    assert await env.after(15_000) == [2]
+    env.push(3)
+    assert await env.monitor.find_waiting() == [(SESSION, 2)]
+    env.clock.ms += PROPOSAL_MS
+    assert await env.monitor.find_waiting() == [(SESSION, 3)]
+    env.windows.acknowledge(SESSION, 3)
+    assert await env.monitor.find_waiting() == []
 
 
 def test_nothing_is_reported_unless_the_core_asks_for_it() -> None:

@@ -7,16 +7,14 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.cold_store import ColdStore
-from tests.support.stack import NODE_ID
 from tests.support.waiting import until
-from tests.webhook.backend import GROUP, OFFLINE_EVENT, ONLINE_EVENT, FakeBackEnd, WebhookEnvironment
+from tests.webhook.backend import GROUP, OFFLINE_EVENT, FakeBackEnd, WebhookEnvironment
 from tests.webhook.conftest import Make
 from wukong.channel.commands import (
     OP_SET,
     AnswerQuestion,
     BindBot,
     CloseSession,
-    EndIncarnation,
     EraseMessages,
     OpenSession,
     PutChannel,
@@ -197,37 +195,6 @@ async def test_nothing_is_recorded_after_the_sender_has_stopped(make: Make) -> N
     await env.sender.stop()
     await asyncio.sleep(3 * offline_messages.RECORD_INTERVAL_S)
     assert recorded_online(env) == [None]
-
-
-@pytest.mark.parametrize(("level", "named_seqs"), [(1, [1, 3]), (0, [1, 2, 3])])
-async def test_a_new_leader_does_not_name_a_user_who_was_online_until_a_crash(
-    make: Make, level: int, named_seqs: list[int]
-) -> None:
-    env = await make(main := FakeBackEnd()).start(token_auth_on=True)
-    for slot in range(4):
-        env.sender.leadership_changed(slot, False)
-    await env.execute("b", SetToken("b", 0, b"h", level))
-    steps = (
-        lambda: env.send(PAIR),
-        lambda: env.execute("b", OpenSession("b", 1, 0, "d", b"h")),
-        lambda: env.send(PAIR),
-        lambda: env.execute("b", EndIncarnation(NODE_ID, env.node.incarnation)),
-        lambda: env.send(PAIR),
-    )
-    for step in steps:
-        await step()
-        # The steps need different times in the log.
-        await asyncio.sleep(0.01)
-    # The leader of the user's slot must keep the session's row for the leader of the chat's slot.
-    assert env.node.slot("b") != env.node.slot(PAIR.id)
-    env.sender.leadership_changed(env.node.slot("b"), True)
-    await main.until(lambda: bool(main.items(ONLINE_EVENT)))
-    await asyncio.sleep(0.1)
-    for slot in range(4):
-        env.sender.leadership_changed(slot, True)
-    await main.until(lambda: len(main.items(ONLINE_EVENT)) == 2)
-    await env.until_delivered()
-    assert main.seqs("b", OFFLINE_EVENT) == named_seqs
 
 
 async def test_waiting_events_share_the_commands_that_store_who_was_online(make: Make) -> None:

@@ -42,6 +42,7 @@ from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT
 from wukong.channel.schema.replies import Reply
 from wukong.channel.state import State
 from wukong.channel.users import (
+    ack_positions,
     blocks,
     command_messages,
     conversations,

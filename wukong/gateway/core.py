@@ -38,8 +38,8 @@ class CoreClient:
     def connect(self, number: int, login: Login) -> None:
         self._transport.send(messages.LoginRequest(number, login))
 
-    def logout(self, number: int, why: str, *, is_abrupt: bool = False) -> None:
-        self._ack_monitor.end_session(number, why, is_abrupt=is_abrupt)
+    def logout(self, number: int, why: str) -> None:
+        self._ack_monitor.end_session(number, why)
         self._transport.send(messages.SessionClosed(number, why))
 
     def send(self, number: int, packet: Send, received_at: float) -> None:

@@ -71,6 +71,8 @@ class QueryResult(_Message, tag=6):
 
     query_id: int
     infos: list[ConnectionInfo | None] = []
+    waiting: list[tuple[int, int]] = []
+    """See `AckMonitor.find_waiting`."""
 
 
 class Heartbeat(_Message, tag=8):
@@ -218,6 +220,8 @@ class ConnectionsQuery(_Message, tag=10):
 
     query_id: int
     sessions: list[int]
+    wants_waiting: bool = False
+    """Also list the sessions that have not acknowledged a message."""
 
 
 class FlushQuery(_Message, tag=11):

@@ -35,7 +35,7 @@ HARMLESS_COMMANDS: Final[frozenset[type[commands.Command]]] = frozenset((
     commands.SetFollowers, commands.AdvanceFollower, commands.CountReport, commands.CountUpload,
     # A restore ends all sessions, and forms a new cluster.
     commands.OpenSession, commands.CloseSession, commands.DeleteEndedSessions,
-    commands.StartIncarnation, commands.EndIncarnation, commands.QuitSession,
+    commands.StartIncarnation, commands.EndIncarnation, commands.QuitSession, commands.RecordAckPosition,
     commands.PutNode, commands.AdmitNode, commands.RecordDuplicateNode,
     commands.StartNodeRemoval, commands.FinishNodeRemoval,
     commands.RaiseFormat, commands.RaiseContentEpoch, commands.SetInstallationId, commands.ClaimFileStore,
