@@ -20,10 +20,9 @@ from wukong.channel.commands import (
     encode_entry,
     encode_pack,
 )
-from wukong.channel.copies import COPY_SETTINGS
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.rows import Settings, encode
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
 
@@ -86,23 +85,18 @@ CHAPTERS = (
     "golden_v16_senders.json",
     "golden_v16_devices.json",
     "golden_v16_queues.json",
+    "golden_v16_acks.json",
 )
 
 
-def _settings(version: int, log_format: int) -> Command:
-    events = ["user.onlinestatus", "user.session.status"]
-    settings = Settings(format=log_format, api_version=3, token_auth_on=True, webhook_on=True, webhook_events=events)
-    return commands.PutCopy(COPY_SETTINGS, 576460752303423523 + version, [], encode(settings))
-
-
-_QUEUES: list[Command] = [
-    commands.OpenSession("dora", 5, 0, "tablet", b"shared"),
-    *(commands.AddDeadLetter(129, record_id, 5, "HTTP 500", None) for record_id in range(1, 60)),
-    commands.CountDroppedEvents(7),
-    commands.CountDroppedEvents(-3),
+_POSITIONS: list[Command] = [
+    commands.RecordAckPosition(1, 7, [5 << 40, 0], [(3, 4 << 40)]),
+    commands.RecordAckPosition(1025, 8, [6], []),
+    commands.RecordAckPosition(2, 9, [6], []),
+    commands.RecordAckPosition(2, 9, [], []),
 ]
 
-NEW: list[list[Command]] = [[_settings(2, 16)], _QUEUES]
+NEW: list[list[Command]] = [_POSITIONS]
 
 
 def path(chapter: str) -> Path:

@@ -120,3 +120,14 @@ def _failing_checks(site: Site) -> Iterator[str]:
     if others != programs:
         step = "Delete its file and its index" if config.wukong.search_on else "Set wukong.searchOn to true"
         yield f"wk.plugin.search: the plugin is no longer started, and the server answers its endpoints. {step}"
+
+
+@_change
+def _recvack_timeout(site: Site) -> Iterator[str]:
+    webhook = site.config.webhook
+    has_event = webhook.on and (not webhook.focus_events or "msg.offline" in webhook.focus_events)
+    if has_event and not site.config.states("wukong.recvackTimeout"):
+        yield (
+            "wukong.recvackTimeout: msg.offline also names a connected user who has not acknowledged a message for "
+            "15s. If your clients acknowledge later than that, set a longer time"
+        )

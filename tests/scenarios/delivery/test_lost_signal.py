@@ -22,12 +22,12 @@ def receiver() -> Iterator[WebhookReceiver]:
 
 
 @pytest.mark.parametrize(
-    ("end", "kind", "workers"), [("idle", "tcp", 0), ("deadline", "ws", 2), ("broken", "ws", 0), ("stop", "tcp", 2)]
+    ("end", "kind", "workers"), [("idle", "tcp", 0), ("deadline", "ws", 2), ("closed", "tcp", 1), ("stop", "tcp", 2)]
 )
 async def test_only_the_unacknowledged_message_causes_an_event(
     own_server: Callable[..., ServerProcess], receiver: WebhookReceiver, end: str, kind: str, workers: int
 ) -> None:
-    wukong: dict[str, Any] = {"workers": workers, "recvackTimeout": "2s" if end == "deadline" else 0}
+    wukong: dict[str, Any] = {"workers": workers, "recvackTimeout": "2s" if end == "deadline" else "off"}
     server = own_server(
         tokenAuthOn=True,
         connIdleTime="4s" if end == "idle" else "3m",
@@ -46,12 +46,12 @@ async def test_only_the_unacknowledged_message_causes_an_event(
             if seq == 1:
                 phone.send_packet(Recvack(recv.flags, recv.message_id, seq))
         await phone.ping()
-    if end in ("broken", "stop"):
-        # The first events must find the phone online. A stop reports only messages that have waited for 5 s.
-        await asyncio.sleep(1 if end == "broken" else 5.5)
+    if end in ("closed", "stop"):
+        # The first events must find the phone online, and `off` must not be a short timeout.
+        await asyncio.sleep(2)
         assert receiver.items(OFFLINE) == []
-    if end == "broken":
-        phone.abort()
+    if end == "closed":
+        phone.close()
     elif end == "stop":
         assert await asyncio.to_thread(server.stop) == 0
         await asyncio.to_thread(server.start)
