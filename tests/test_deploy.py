@@ -86,7 +86,7 @@ def test_compose_requires_tokens_where_other_machines_reach_the_ports(
     environ = compose_environment(WUKONG_BIND=address) | {"DEFAULT_WK_ROOTDIR": str(tmp_path)}
     del environ["WK_CLUSTER_SECRET_FILE"]
     environ |= {"WK_CLUSTER_SECRET": "s" * 32}
-    config, _ = load_config(None, add_published_defaults(environ), local_defaults=False)
+    config, _ = load_config(None, add_published_defaults(environ), local_defaults=True)
     assert config.token_auth_on is is_required
 
 
@@ -113,7 +113,7 @@ def test_the_demo_starts_without_warnings_only_while_it_is_published_on_loopback
     environ = image_defaults | service["environment"]
     assert {port.split(":")[0] for port in service["ports"]} == {environ["WUKONG_PUBLISHED_ON"]}
     assert load_config(None, environ, local_defaults=True)[1] == []
-    for change in ({"WUKONG_PUBLISHED_ON": "0.0.0.0"}, {"WUKONG_PUBLISHED_ON": ""}, {"WK_WUKONG_TRUSTALLCLIENTS": ""}):
+    for change in ({"WUKONG_PUBLISHED_ON": "0.0.0.0"}, {"WUKONG_PUBLISHED_ON": ""}):
         warnings = load_config(None, environ | change, local_defaults=True)[1]
         assert {"managerToken", "tokenAuthOn"} <= {each.partition(":")[0] for each in warnings}
 

@@ -152,7 +152,7 @@ async def test_a_trial_in_a_container_does_not_warn_about_tokens(tmp_path, monke
     try:
         await server.start()
         monkeypatch.setattr(type(config.http_addr), "is_loopback", False)
-        monkeypatch.setattr(Config, "is_trial", True)
+        monkeypatch.setattr(Config, "is_site", False)
         problems = str(server.core.controller.problems())
         assert "managerToken is not set" not in problems
     finally:
