@@ -12,6 +12,7 @@ from wukong.backup.framing import entry_pair
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import Backup, backup_chain, backup_name, list_backups, verify
 from wukong.backup.prune import delete_backups, plan_pruning
+from wukong.limits import DAY_MS, MINUTE_MS
 
 
 def full(directory: Path, day: int, cluster: str = "c1") -> Backup:
@@ -92,3 +93,22 @@ def test_another_programs_folder_is_not_taken_for_an_interrupted_backup(tmp_path
     (folder := tmp_path / "2026-photos.unfinished").mkdir()
     os.utime(folder, (0, 0))
     assert plan_pruning(Lineage(tmp_path), 1).interrupted == []
+
+
+@pytest.mark.parametrize(
+    ("taken_days", "deleted_count"),
+    [
+        ([1, 2, 3, 4, 5], 2),
+        ([1, 2, 2, 3, 3, 3, 3, 4, 4], 1),
+        ([1, 2, 3, 4, 400], 1),
+        ([1, 2, 3, 400, -400, 3, 4], 1),
+        ([1, 8, 15, 22, 29, 36, 43, 50], 2),
+    ],
+    ids=["nightly", "extra backups", "a clock far ahead", "a corrected clock", "a weekly job"],
+)
+def test_the_job_keeps_its_days(tmp_path: Path, taken_days: list[int], deleted_count: int) -> None:
+    backups = []
+    for number, day in enumerate(taken_days, 1):
+        at_ms, rows = (20_000 + day) * DAY_MS + 7 * MINUTE_MS + number, [("rows", number, 1, [applied(number, 1)])]
+        backups.append(make(tmp_path / backup_name(at_ms), rows, number=str(number), at_ms=at_ms))
+    assert plan_pruning(Lineage(tmp_path), 3, by_day=True).obsolete == backups[:deleted_count]

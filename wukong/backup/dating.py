@@ -6,12 +6,19 @@ that contradicts it, all that is known is that it was taken between its trusted 
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from datetime import date, datetime, timedelta
 from typing import Final, NamedTuple
 
 from wukong.backup.manifest import Manifest
 
 NEVER_MS: Final = 1 << 62
 """The `at_ms` of a backup with a wrong time that no trusted one follows."""
+_DAY_BEGINS: Final = timedelta(hours=4)
+
+
+def backup_day(time_ms: int) -> date:
+    """The backup job's day of a time. It begins at 4:00 local time."""
+    return (datetime.fromtimestamp(time_ms / 1000).astimezone() - _DAY_BEGINS).date()
 
 
 class Dates(NamedTuple):

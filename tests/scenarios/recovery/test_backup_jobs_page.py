@@ -112,7 +112,7 @@ def test_the_job_warns_when_an_hourly_backup_becomes_a_full_one(machine: Machine
     mail_of_cron = f"exec 2>&1; {CRON_JOB}"
     assert machine.run(mail_of_cron) == machine.run(mail_of_cron) == ""
     machine.run("set -a; . /etc/wukong/backup.env; wukong purge --yes")
-    assert "will be deleted a day earlier" in machine.run(mail_of_cron)
+    assert "took a full backup instead" in machine.run(mail_of_cron)
     assert machine.kinds() == ["full", "incremental", "full"]
 
 
@@ -174,6 +174,8 @@ def test_restic_forgets_old_snapshots_of_this_installation_only(with_restic: Mac
     machine.restic(f"backup /other --tag wukong {old}")
     machine.restic(f"backup /other --tag wukong,installation=real {old.replace('2020', '2019')}")
     machine.restic(f"backup /backups --tag {','.join(own['tags'])} --time '2100-01-01 00:00:00'")
+    machine.restic(f"backup /backups --tag {','.join(own['tags'])} --time '2021-01-01 00:00:00'")
+    machine.configure(KEEP_SNAPSHOTS="2h")
     machine.begin_next_day()
     assert "2 snapshots of another installation (real, untagged)" in machine.run(CRON_JOB, succeeds=False)
     snapshots = machine.snapshots()
@@ -192,5 +194,4 @@ def test_no_snapshot_is_deleted_when_the_clock_may_have_jumped(with_restic: Mach
     for _ in range(2):
         machine.begin_next_day()
         machine.run(CRON_JOB)
-        assert len(machine.snapshots()) == 2
-    assert min(each["time"] for each in machine.snapshots()) > "2021"
+    assert len(machine.snapshots()) == 3

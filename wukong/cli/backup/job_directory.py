@@ -7,13 +7,14 @@ and reports it.
 import fcntl
 import os
 import shlex
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Final
 
 from wukong.backup.access import can_access, describe_access_fix, find_unreadable
+from wukong.backup.dating import backup_day
 from wukong.backup.lineage import Lineage
 from wukong.backup.manifest import UNFINISHED, Backup, backup_chain, list_backups
 from wukong.errors import DataError, WukongError
@@ -24,7 +25,6 @@ FULL_DAY_FILE: Final = ".last-full-day"
 COPY_DAY_FILE: Final = ".last-copy-day"
 _LOCK_FILE: Final = ".lock"
 _OWN_FILES: Final = (_LOCK_FILE, FULL_DAY_FILE, COPY_DAY_FILE)
-_DAY_BEGINS: Final = timedelta(hours=4)
 _NAMED_PATHS_COUNT: Final = 5
 
 
@@ -33,7 +33,7 @@ class JobDirectory:
 
     def __init__(self, path: Path) -> None:
         self._path = path
-        self._day = _format_day(datetime.now().astimezone())
+        self._day = str(backup_day(time.time_ns() // 1_000_000))
 
     @contextmanager
     def lock(self) -> Iterator[int]:
@@ -69,9 +69,9 @@ class JobDirectory:
             with suppress(FileNotFoundError):
                 return (self._path / name).read_bytes().strip() != self._day.encode()
             return True
-        # If every run counted as the first of its day, a week of backups would be pruned within seven hours.
+        # If every run counted as the first of its day, it would take a full backup every hour.
         full = (each.manifest for _, each, _ in list_backups(self._path) if each and not each.manifest.base)
-        return all(_format_day(datetime.fromtimestamp(each.at_ms / 1000).astimezone()) != self._day for each in full)
+        return all(str(backup_day(each.at_ms)) != self._day for each in full)
 
     def record_day(self, name: str) -> None:
         if self._is_usable(name):
@@ -127,10 +127,6 @@ class JobDirectory:
 def _name_paths(files: list[Path]) -> str:
     others = files[_NAMED_PATHS_COUNT:]
     return ", ".join(map(str, files[:_NAMED_PATHS_COUNT])) + (f" and {len(others):,} more" if others else "")
-
-
-def _format_day(time: datetime) -> str:
-    return f"{time - _DAY_BEGINS:%Y-%m-%d}"
 
 
 def _is_file(path: Path) -> bool:

@@ -36,6 +36,11 @@ async def begin_after(admin: FailoverClient, branch: Branch) -> BackupStart | No
     return None
 
 
+def is_serving_other_backup(refusal: ApiRefused) -> bool:
+    """Whether a node has refused a backup because it serves one at a time. Other refusals have the same status."""
+    return "another backup of this node" in str(refusal)
+
+
 async def release(node: AdminClient, backup: BackupStart) -> None:
     """End a backup on its node without recording its time, so that the next one need not wait."""
     with suppress(ApiRefused, ApiUnavailable):

@@ -15,6 +15,7 @@ from tests.support.debian import program
 from tests.support.forkserver import Forked, forkserver
 from tests.support.released import released_program
 from tests.support.second_user import BECOME_NOBODY
+from tests.support.server import ROOT
 
 TOKEN = "an-operator-s-token"
 KEEP_COUNT = 2
@@ -111,6 +112,9 @@ class Shell:
             f"import os, resource, time; os.environ.update({variables!r}); time.tzset()\n"
             f"resource.setrlimit(resource.RLIMIT_FSIZE, ({limit_bytes}, -1))\n"
         ) + BECOME_NOBODY * self.is_nobody
+        if version == ROOT:
+            # The servers' clocks don't follow `day`, so each full backup stands for a day.
+            before = f"import wukong.backup.prune as p; p._first_of_each_day = lambda numbers, *_: numbers\n{before}"
         modules = () if version == released_program("0.7") else _PRELOADED
         return forkserver(version, *modules).start(
             list(map(str, arguments)), log, before, errors=log.with_suffix(".errors")
