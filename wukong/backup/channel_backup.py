@@ -1,11 +1,8 @@
 """Reads the messages of a single channel from a backup, in batches for the routes below `/restore`."""
 
-import os
-import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from itertools import batched
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from wukong.backup.branch import Branch, Positions
@@ -30,12 +27,11 @@ from wukong.limits import KIB, MIB
 from wukong.store.generations import slot_prefix
 from wukong.store.overlay import Overlay
 from wukong.store.rocks import RocksStore
+from wukong.util.scratch import large_scratch_root, scratch_directory
 
 _BATCH_BYTES: Final = 256 * KIB
 _BATCH_ROWS: Final = 1_000
 _EVENTS_BYTES: Final = 2 * MIB
-TEMPORARY_PREFIX: Final = "wukong-restore-"
-_LARGE_FILES: Final = "/var/tmp"
 
 
 class SavedMessage(NamedTuple):
@@ -106,18 +102,12 @@ def event_batches(state: State, channel: ChannelId, client_msg_no: str) -> Itera
     yield RestoreEvents(channel, client_msg_no, thread, lanes)
 
 
-def temporary_root() -> Path:
-    """The directory for temporary stores: TMPDIR, or else /var/tmp, because /tmp is often small and in memory."""
-    default = _LARGE_FILES if os.access(_LARGE_FILES, os.W_OK) else "/tmp"
-    return Path(os.environ.get("TMPDIR") or default)
-
-
 @contextmanager
 def temporary_store() -> Iterator[RocksStore]:
     """Open an empty store that only this user can read, and delete it after the block. Raises OSError."""
     with (
-        tempfile.TemporaryDirectory(prefix=TEMPORARY_PREFIX, dir=temporary_root()) as directory,
-        closing(RocksStore(directory, block_cache_bytes=16 * MIB, write_buffer_bytes=16 * MIB)) as store,
+        scratch_directory("restore", large_scratch_root()) as directory,
+        closing(RocksStore(str(directory), block_cache_bytes=16 * MIB, write_buffer_bytes=16 * MIB)) as store,
     ):
         yield store
 

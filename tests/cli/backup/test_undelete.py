@@ -248,6 +248,34 @@ def test_messages_that_a_restore_to_a_time_has_lost_are_reported_and_stay_out(
         other.kill()
 
 
+@pytest.mark.slow
+def test_messages_that_a_rollback_has_discarded_stay_out(wukong: RunWukong, tmp_path: Path) -> None:
+    server, snapshot = ServerProcess(tmp_path / "server", {}), tmp_path / "snapshot"
+    server.start()
+    try:
+        chat = Chat(lambda *arguments: wukong(*arguments, "--api", server.http_url), tmp_path / "backups")
+        server.stop()
+        shutil.copytree(server.data_dir, snapshot)
+        server.start()
+        chat.send(3)
+        discarded = chat.back_up()
+        server.stop()
+        shutil.rmtree(server.data_dir)
+        snapshot.rename(server.data_dir)
+        server.start()
+        chat.send(4)
+        chat.keep_one()
+        result = chat.wukong("restore", chat.backups, "--deleted-since", chat.since_ms)
+        assert result.exit_code == 1 and "Nothing was restored" in result.output
+        for source, restored in ((chat.backups, 3), (discarded, 0)):
+            result = chat.wukong("restore", source, "--channel", chat.name, "--json")
+            value = json.loads(result.stdout)
+            assert (result.exit_code, value["restored"], value["foreign"]) == (1, restored, 3)
+            chat.back_up()
+    finally:
+        server.kill()
+
+
 def test_a_channel_is_not_restored_from_another_installation(chat: Chat, tmp_path: Path) -> None:
     other = ServerProcess(tmp_path / "other", {"wukong": {"slotCount": 2}})
     other.start()

@@ -4,7 +4,6 @@ They contain live secrets, so they never go into the backup directory, which is 
 """
 
 import os
-import tempfile
 from pathlib import Path
 from typing import Final
 
@@ -14,6 +13,7 @@ from wukong.config import load_config
 from wukong.config.sources import is_toml
 from wukong.errors import ConfigError, WukongError
 from wukong.util import paths
+from wukong.util.scratch import scratch_directory
 
 CONFIG_VARIABLE: Final = "BACKUP_CONFIG"
 YAML_CONFIG: Final = "wk.yaml"
@@ -50,18 +50,18 @@ def save_settings(repository: Repository, config_file: Path, root: Path = Path("
     lacking = [*(each.filename for each in unreadable), *plugins]
     files[NOT_SAVED] = b"".join(os.fsencode(each) + b"\n" for each in lacking)
     # These are copies, because restic would save a symbolic link instead of its target.
-    with tempfile.TemporaryDirectory(prefix="wukong-settings-") as folder:
+    with scratch_directory("settings") as folder:
         for name, content in files.items():
             Path(folder, name).parent.mkdir(parents=True, exist_ok=True)
             Path(folder, name).write_bytes(content)
-        repository.copy_settings(Path(folder))
+        repository.copy_settings(folder)
 
 
 def fetch_settings(repository: Repository, snapshot: Snapshot) -> dict[str, bytes]:
     """Return the files of a snapshot of the settings, by their relative paths."""
-    with tempfile.TemporaryDirectory(prefix="wukong-settings-") as folder:
-        repository.fetch_all(snapshot, Path(folder))
-        files = (each for each in paths.list_tree(Path(folder)) if not paths.is_symlink(each) and paths.is_file(each))
+    with scratch_directory("settings") as folder:
+        repository.fetch_all(snapshot, folder)
+        files = (each for each in paths.list_tree(folder) if not paths.is_symlink(each) and paths.is_file(each))
         return {str(each.relative_to(folder)): each.read_bytes() for each in files}
 
 

@@ -25,11 +25,11 @@ async def find_shared_history(
     saved: State,
     channel: ChannelId,
     last_seq: int,
-    read_fork_seq: Callable[[], SharedHistory | None],
+    read_fork: Callable[[], SharedHistory | None],,
 ) -> SharedHistory:
     """Compare a backup's messages with those of the cluster, up to the last seq that both have reached.
 
-    read_fork_seq: returns what is known to be shared by the lineage of the backups, or None if it shows no fork.
+    read_fork: returns what is known to be shared by the lineage of the backups, or None if it shows no fork.
     """
     stored_seq, low, high, seq = 0, 0, last_seq, last_seq
     # A binary search for the seq before the first difference. It starts at the end, because normally there is none.
@@ -44,6 +44,6 @@ async def find_shared_history(
     if stored_seq == high:
         return SharedHistory(high)
     # Retention has deleted the messages that would show where the histories part.
-    if (fork := read_fork_seq()) is not None:
+    if (fork := read_fork()) is not None:
         return SharedHistory(max(stored_seq, min(fork.last_seq, high)), fork.is_exact or fork.last_seq >= high)
     return SharedHistory(high) if high == last_seq else SharedHistory(stored_seq, is_exact=False)

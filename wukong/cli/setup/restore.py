@@ -7,7 +7,6 @@ import os
 import pwd
 import re
 import shutil
-import tempfile
 import time
 from contextlib import suppress
 from functools import partial
@@ -31,6 +30,7 @@ from wukong.config import Config, load_config
 from wukong.errors import ConfigError
 from wukong.limits import MINUTE_MS
 from wukong.util.printable import printable_lines
+from wukong.util.scratch import scratch_directory
 
 _SYSTEM_FILE: Final = re.compile(
     "|".join(
@@ -143,7 +143,7 @@ def _choose_config(child: Child, found: Found, given: Path | None) -> tuple[str,
 
 
 def _load(name: str, content: bytes) -> Config:
-    with tempfile.TemporaryDirectory() as folder:
+    with scratch_directory("settings") as folder:
         (file := Path(folder, name)).write_bytes(content)
         # A bucket is refused later, so its keys only have to exist.
         environ = {"HOME": str(services.HOME), "AWS_ACCESS_KEY_ID": "-", "AWS_SECRET_ACCESS_KEY": "-"}
