@@ -131,3 +131,12 @@ def _recvack_timeout(site: Site) -> Iterator[str]:
             "wukong.recvackTimeout: msg.offline also names a connected user who has not acknowledged a message for "
             "15s. If your clients acknowledge later than that, set a longer time"
         )
+
+
+@_change
+def _first_backup(site: Site) -> Iterator[str]:
+    if site.config.is_site and not site.config.states("wukong.backupOverdueAfter"):
+        yield (
+            "wukong.backupOverdueAfter: the status also warns if this site has never had a backup. Install the backup "
+            "job, or set it to off if you back up in another way"
+        )

@@ -421,6 +421,15 @@ NODE_CASES = {
             "warning the plugin misspelled is not running on node 7 as a pre-send hook; messages are stored unchecked",
         ],
     ),
+    "bots in a rehearsal": (
+        NodeMetrics(are_bots_off=True),
+        [
+            (
+                "warning bots are off, because this server runs a site's data without its configuration, as in a "
+                "rehearsed restore"
+            )
+        ],
+    ),
     "a bot that does not respond": (
         NodeMetrics(bots_failing=[FailingProgram("helper\n", "HTTP 503", 700)]),
         ["warning the bot helper\\n has not responded for 11 min: HTTP 503"],

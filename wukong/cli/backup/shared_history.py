@@ -25,7 +25,7 @@ async def find_shared_history(
     saved: State,
     channel: ChannelId,
     last_seq: int,
-    read_fork: Callable[[], SharedHistory | None],,
+    read_fork: Callable[[], SharedHistory | None],
 ) -> SharedHistory:
     """Compare a backup's messages with those of the cluster, up to the last seq that both have reached.
 
