@@ -262,8 +262,8 @@ def test_the_advice_for_a_full_disk_removes_old_uploads(site: Site) -> None:
     assert stored_files(site.node.directory / "files") == set(site.before[1::2])
 
 
-def test_a_rehearsal_serves_the_messages_without_a_configuration(site: Site, tmp_path: Path) -> None:
-    site.shell("wukong backup job /backups")
+def test_a_rehearsal_serves_the_messages_without_a_configuration_and_calls_no_bots(site: Site, tmp_path: Path) -> None:
+    site.shell(f"wukong bot add helper {site.node.http_url}/bot && wukong backup job /backups")
     (block,) = blocks_of(SECTIONS["Rehearse a restore"])
     _rsync, restore, serve = block.text.splitlines()
     with sandbox(tmp_path / "rehearsal", free_base_port(1, ports_of(""))) as place:
@@ -273,6 +273,7 @@ def test_a_rehearsal_serves_the_messages_without_a_configuration(site: Site, tmp
         query = json.dumps(CHATS[0] | {"login_uid": "alice", "limit": 10})
         read = f"curl -s http://127.0.0.1:5001/channel/messagesync -d '{query}'"
         place.do(Block("sh", ("run",), read, block.line, ('"message_seq":2',)))
+        place.do(Block("sh", ("run",), "wukong cluster status", block.line, ("bots are off",)))
 
 
 def test_a_remaining_disk_becomes_a_node_of_a_new_cluster(site: Site) -> None:
