@@ -104,6 +104,7 @@ def test_an_adoption_of_the_operator_stays_and_delays_no_other_setting() -> None
         (WEBHOOK, {"WK_WEBHOOK_HTTPADDR": ""}, []),
         ({}, {"DEFAULT_WK_TOKENAUTHON": "true"}, []),
         ({"WK_TOKENAUTHON": "true"}, {"WK_TOKENAUTHON": "yes"}, []),
+        ({"WK_TOKENAUTHON": "true"}, {"WK_STRESS": "true"}, []),
     ],
 )
 def test_a_value_that_nobody_has_stated_applies_only_if_it_is_harmless(

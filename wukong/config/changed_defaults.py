@@ -7,7 +7,7 @@ release may be running.
 """
 
 import glob
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from wukong.config.keys import Config
@@ -22,6 +22,10 @@ class Site(NamedTuple):
     config: Config
     node_info: Mapping[str, object]
     """The fields of node.json. Empty if the data is not on this machine, or cannot be read."""
+    requires_tokens: bool = False
+    """Whether the data is known to require login tokens."""
+    unadopted_paths: Sequence[str] | None = None
+    """The keys whose values the cluster would adopt from this node. None if its stored settings cannot be read."""
 
 
 _CHANGES: Final[list[Callable[[Site], Iterator[str]]]] = []
@@ -60,12 +64,12 @@ def _closed_site(site: Site) -> Iterator[str]:
     config = site.config
     if config.cluster.is_front:
         return
-    if config.is_token_auth_derived and config.token_auth_on:
+    if config.is_token_auth_derived and config.token_auth_on and not site.requires_tokens:
         yield (
             "tokenAuthOn: is now true by default on this server, which doesn't start if its data has run without "
             "tokens. Set it to true if all users get tokens from your backend, or else to false"
         )
-    elif config.is_local_only:
+    elif config.is_local_only and not site.requires_tokens:
         yield (
             "tokenAuthOn: unless the data requires tokens, logins from other machines, through proxies or fronts, and "
             "from pages that aren't served from localhost are refused. If you have such clients, set it"
@@ -81,11 +85,11 @@ def _closed_site(site: Site) -> Iterator[str]:
 
 @_change
 def _agreed_settings(site: Site) -> Iterator[str]:
-    if not site.config.cluster.is_single_node:
+    if not site.config.cluster.is_single_node and site.unadopted_paths != []:
         yield (
-            "cluster settings: values that all nodes' configurations state alike take effect when the last node is "
-            "upgraded, even if you never adopted them. Run `wukong cluster settings` now, and correct the files if it "
-            "lists a difference that you don't want"
+            f"{', '.join(site.unadopted_paths or ['cluster settings'])}: values on which all nodes agree take effect "
+            "when the last node is upgraded, even if you never adopted them. Run `wukong cluster settings` now, and "
+            "correct the files if it lists a difference that you don't want"
         )
 
 
