@@ -90,6 +90,7 @@ TOKEN = {"WK_MANAGERTOKEN": "a token of the operator"}
     [
         (TOKEN, "THE DATA"),
         (TOKEN | {"WK_ROOTDIR": "/home/op"}, "THE DATA"),
+        ({"WK_EXTERNAL_WSADDR": "wss://im.example.com/ws"}, "THE DATA"),
         ({"WK_TOKENAUTHON": "true"}, "THE DATA"),
         ({"WK_EXTERNAL_IP": "203.0.113.7"}, "THE DATA"),
         (TOKEN | {"WK_ROOTDIR": "/named", "WK_WUKONG_FILES_DIR": "/srv/files"}, "THE FILES"),
