@@ -62,6 +62,10 @@ def test_every_sample_configuration_requires_tokens(name: str, tmp_path: Path) -
     assert [each for each in warnings if "oken" in each] == []
 
 
+def image_defaults() -> dict[str, str]:
+    return dict(re.findall(r"(DEFAULT_WK_\w+)=(\S+)", (ROOT / "Dockerfile").read_text()))
+
+
 def compose_environment(**variables: str) -> dict[str, str]:
     """Return node1's environment after substitution, with only the forms that Compose version 1 supports."""
 
@@ -83,7 +87,7 @@ def compose_environment(**variables: str) -> dict[str, str]:
 def test_compose_requires_tokens_where_other_machines_reach_the_ports(
     address: str, is_required: bool, tmp_path: Path
 ) -> None:
-    environ = compose_environment(WUKONG_BIND=address) | {"DEFAULT_WK_ROOTDIR": str(tmp_path)}
+    environ = image_defaults() | compose_environment(WUKONG_BIND=address) | {"DEFAULT_WK_ROOTDIR": str(tmp_path)}
     del environ["WK_CLUSTER_SECRET_FILE"]
     environ |= {"WK_CLUSTER_SECRET": "s" * 32}
     config, _ = load_config(None, add_published_defaults(environ), local_defaults=True)
@@ -109,13 +113,12 @@ def test_compose_has_files_only_on_loopback_or_on_request(variables: dict[str, s
 
 def test_the_demo_starts_without_warnings_only_while_it_is_published_on_loopback() -> None:
     service = yaml.safe_load((ROOT / "deploy/demo.yml").read_text())["services"]["wukong"]
-    image_defaults = dict(re.findall(r"(DEFAULT_WK_\w+)=(\S+)", (ROOT / "Dockerfile").read_text()))
-    environ = image_defaults | service["environment"]
+    environ = image_defaults() | service["environment"]
     assert {port.split(":")[0] for port in service["ports"]} == {environ["WUKONG_PUBLISHED_ON"]}
     assert load_config(None, environ, local_defaults=True)[1] == []
     for change in ({"WUKONG_PUBLISHED_ON": "0.0.0.0"}, {"WUKONG_PUBLISHED_ON": ""}):
-        warnings = load_config(None, environ | change, local_defaults=True)[1]
-        assert {"managerToken", "tokenAuthOn"} <= {each.partition(":")[0] for each in warnings}
+        config, warnings = load_config(None, environ | change, local_defaults=True)
+        assert config.token_auth_on and "managerToken" in {each.partition(":")[0] for each in warnings}
 
 
 def test_the_samples_allow_the_channel_types_of_a_first_configuration() -> None:
