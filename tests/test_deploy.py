@@ -118,7 +118,7 @@ def test_the_demo_starts_without_warnings_only_while_it_is_published_on_loopback
     assert load_config(None, environ, local_defaults=True)[1] == []
     for change in ({"WUKONG_PUBLISHED_ON": "0.0.0.0"}, {"WUKONG_PUBLISHED_ON": ""}):
         config, warnings = load_config(None, environ | change, local_defaults=True)
-        assert config.token_auth_on and "managerToken" in {each.partition(":")[0] for each in warnings}
+        assert config.is_local_only and "managerToken" in {each.partition(":")[0] for each in warnings}
 
 
 def test_the_samples_allow_the_channel_types_of_a_first_configuration() -> None:
