@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from wukong.cli.container import storage
+from wukong.cli.container import data_loss
 from wukong.config import load_config
 from wukong.util import mounts
 from wukong.util.mounts import data_loss_reason, parse_mounts
@@ -48,19 +48,21 @@ def test_data_is_kept_on_mounted_directories_and_named_volumes(folder: str, why:
 
 def test_warning_about_data_loss_names_the_volume_to_mount(monkeypatch: pytest.MonkeyPatch) -> None:
     table = parse_mounts(MOUNTS)
-    monkeypatch.setattr(storage, "current_mounts", lambda: table)
+    monkeypatch.setattr(data_loss, "current_mounts", lambda: table)
     container = {mounts.SERVER_VARIABLE: "1"}
-    [in_layer] = storage.data_loss_warnings(Path("/home/op/data"), Path("/home/op"), container)
+    [in_layer] = data_loss.data_loss_warnings(Path("/home/op/data"), Path("/home/op"), container)
     assert "WILL BE LOST" in in_layer
     assert "-v wukong:/home/op`" in in_layer
     # WuKongIM's volume is mounted, but an earlier start has written elsewhere.
-    [beside] = storage.data_loss_warnings(Path("/data/data"), Path("/data"), container)
+    [beside] = data_loss.data_loss_warnings(Path("/data/data"), Path("/data"), container)
     assert "docker cp CONTAINER:/data/data DIRECTORY" in beside
-    assert storage.data_loss_warnings(Path("/root/wukongim/data"), Path("/root/wukongim"), container) == []
-    [files] = storage.file_loss_warnings(Path("/data-files"), Path("/root/wukongim/data"), container)
+    assert data_loss.data_loss_warnings(Path("/root/wukongim/data"), Path("/root/wukongim"), container) == []
+    [files] = data_loss.file_loss_warnings(Path("/data-files"), Path("/root/wukongim/data"), container)
     assert "THE FILES WILL BE LOST: /data-files is in the container itself" in files
-    assert storage.file_loss_warnings(Path("/root/wukongim/files"), Path("/root/wukongim/data"), container) == []
-    assert storage.file_loss_warnings(Path("/data/files"), Path("/data/data"), container) == [], "one warning is enough"
+    assert data_loss.file_loss_warnings(Path("/root/wukongim/files"), Path("/root/wukongim/data"), container) == []
+    assert data_loss.file_loss_warnings(Path("/data/files"), Path("/data/data"), container) == [], (
+        "one warning is enough"
+    )
 
 
 @pytest.mark.parametrize(
@@ -76,10 +78,10 @@ def test_warning_about_data_loss_names_the_volume_to_mount(monkeypatch: pytest.M
 def test_no_warning_in_containers_that_are_not_for_a_server(
     first_process: list[str], is_warned: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(storage, "current_mounts", lambda: parse_mounts(MOUNTS))
+    monkeypatch.setattr(data_loss, "current_mounts", lambda: parse_mounts(MOUNTS))
     monkeypatch.setattr(mounts, "_FIRST_PROCESS", tmp_path / "cmdline")
     (tmp_path / "cmdline").write_text("\0".join(first_process) + "\0")
-    assert bool(storage.data_loss_warnings(Path("/home/op/data"), Path("/home/op"), {})) == is_warned
+    assert bool(data_loss.data_loss_warnings(Path("/home/op/data"), Path("/home/op"), {})) == is_warned
 
 
 TOKEN = {"WK_MANAGERTOKEN": "a token of the operator"}
@@ -105,20 +107,20 @@ TOKEN = {"WK_MANAGERTOKEN": "a token of the operator"}
 def test_a_new_site_needs_a_volume_unless_its_storage_is_temporary_by_choice(
     settings: dict[str, str], lost: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(storage, "current_mounts", lambda: parse_mounts(MOUNTS))
+    monkeypatch.setattr(data_loss, "current_mounts", lambda: parse_mounts(MOUNTS))
     image = {"DEFAULT_WK_ROOTDIR": "/data", "DEFAULT_WK_HTTPADDR": "0.0.0.0:5001", mounts.SERVER_VARIABLE: "1"}
     environ = image | {"WK_WUKONG_FILES_URL": "http://127.0.0.1:5400"} | settings
     config, _ = load_config(None, environ, local_defaults=True)
-    refusals = storage.data_loss_refusals(config, environ)
+    refusals = data_loss.data_loss_refusals(config, environ)
     assert [text.partition(" WILL")[0] for text in refusals] == [lost] * bool(lost)
 
 
 def test_a_site_whose_data_is_already_in_the_container_still_starts(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    monkeypatch.setattr(storage, "current_mounts", lambda: parse_mounts(MOUNTS))
+    monkeypatch.setattr(data_loss, "current_mounts", lambda: parse_mounts(MOUNTS))
     environ = TOKEN | {"WK_DATADIR": str(tmp_path), mounts.SERVER_VARIABLE: "1"}
     config, _ = load_config(None, environ, local_defaults=True)
-    assert storage.data_loss_refusals(config, environ)
+    assert data_loss.data_loss_refusals(config, environ)
     (tmp_path / "node.json").touch()
-    assert storage.data_loss_refusals(config, environ) == []
+    assert data_loss.data_loss_refusals(config, environ) == []
