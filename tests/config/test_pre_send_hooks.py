@@ -6,8 +6,8 @@ import pytest
 
 from tests.config.loading import errors_of, load, without_file
 from wukong.config import masked_settings
-from wukong.config.line_numbers import with_line_numbers
 from wukong.config.changed_defaults import Site, forecast_changes
+from wukong.config.line_numbers import with_line_numbers
 from wukong.config.pre_send_hooks import PreSendHookConfig
 from wukong.errors import ConfigError
 

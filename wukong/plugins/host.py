@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable, Collection
 from pathlib import Path
 from typing import Any, Final, Protocol
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, replace
 
 from wukong.errors import WukongError
 from wukong.plugins import framing, schema
@@ -98,7 +98,7 @@ class PluginHost:
         """Handle a plugin's start request: register its connection and answer.
 
         Of several programs with the same plugin name, the newest file wins."""
-        info = ProgramInfo(*astuple(request), None)
+        info = ProgramInfo(**asdict(request), file_version=None)
         if not info.no or info.no != connection.plugin:
             connection.respond(frame.number, framing.FAILED, b"no plugin connected under this name")
             return

@@ -192,6 +192,32 @@ async def test_a_message_that_requires_a_check_is_retried_until_it_is_checked(
         assert (await again.send("room", b"1", client_msg_no="n1")).message_seq == 1
 
 
+async def test_by_default_a_hook_that_answers_403_lets_no_message_edit_or_reaction_through_a_worker(
+    own_server: Servers, back_end: HookEndpoint
+) -> None:
+    async def forbid(request: HookRequest) -> HookResponse:
+        return HookResponse({}, status=403)
+
+    server = await started(own_server, {"url": back_end.url, "timeout": "5s", "from": "all"}, workers=1)
+    async with open_api(server.http_url) as api, open_clients(server) as clients:
+        await api.create("room", ["alice"])
+        alice = await clients.connect("alice")
+        room, content = {"channel_id": "room", "channel_type": 2}, {"payload": "YmFk"}
+        message = {**room, "message_id": str((await alice.send("room", b"hi")).message_id)}
+        back_end.answer = forbid
+        edit = {**message, **content, "version": "0", "epoch": "0", "request_id": "1"}
+        for path, body in (
+            ("/message/send", {**room, **content, "from_uid": "alice"}),
+            ("/user/call", {"uid": "alice", "call": "edit", "body": edit}),
+            ("/user/call", {"uid": "alice", "call": "react", "body": {**message, "emoji": "bad"}}),
+        ):
+            assert (await api.call("POST", path, body)).status == 503, body
+        alice.leaving = True
+        with pytest.raises(Unanswered):
+            await alice.send("room", b"bad")
+        assert list(map(payload_of, await api.history("alice", "room"))) == [b"hi"]
+
+
 async def test_a_running_server_switches_to_another_hook(own_server: Servers, back_end: HookEndpoint) -> None:
     server = await started(own_server)
     async with open_api(server.http_url) as api, open_clients(server) as clients:
