@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from wukong.config.keys import Config
-from wukong.limits import SIGNER_AHEAD_S
 
 PREVIOUS_RELEASE: Final = "0.16"
 
@@ -44,7 +43,7 @@ def forecast_changes(site: Site) -> list[str]:
 def _signed_tokens(site: Site) -> Iterator[str]:
     if site.config.wukong.token_secrets or site.config.wukong.token_public_keys:
         yield (
-            f"signed tokens: a token whose `iat` is more than {SIGNER_AHEAD_S} s ahead is rejected, and a forgotten or "
+            "signed tokens: a token whose `iat` is more than 30 s ahead is rejected, and a forgotten or "
             "erased uid needs that claim to log in again. Synchronize the clocks of your backend and the nodes, and "
             "sign `iat`, as the SDKs do"
         )

@@ -11,14 +11,19 @@ import msgspec
 from wukong.channel.commands import OpenSession
 from wukong.channel.messages.deletion.erasure_records import erasure_digest
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.formats import SIGNER_LEAD_FORMAT
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
-from wukong.limits import LOGGED_OUT_DEVICES_COUNT, SECOND_MS
+from wukong.limits import DAY_MS, LOGGED_OUT_DEVICES_COUNT, SECOND_MS
 
 WRONG_CLOCK_S: Final = 60
 """A cutoff that is further ahead of the log's time comes from a wrong clock, and the next revocation replaces it."""
+USUAL_LEAD_S: Final = 2
+"""Every cutoff covers the tokens of a signer whose clock is this far ahead."""
 
+_MAX_LEAD_S: Final = 30
 _CUTOFF_BYTES: Final = 8
+_decode_lead = msgspec.msgpack.Decoder(tuple[int, int]).decode
 _decode_devices = msgspec.msgpack.Decoder(dict[bytes, int]).decode
 
 
@@ -58,6 +63,22 @@ def store_device_cutoff(state: State, uid: str, device_flag: int | None, device_
     if len(devices) > LOGGED_OUT_DEVICES_COUNT:
         user_s = max(user_s, min(devices.pop(next(iter(devices))), cutoff_s))
     _put(state, uid, user_s, devices)
+
+
+def signer_lead_s(state: State, now_ms: int) -> int:
+    """How far the tokens of this slot's logins have been ahead in the last day, but at least USUAL_LEAD_S."""
+    if (row := state.get(row_keys.SIGNER_LEAD)) is None:
+        return USUAL_LEAD_S
+    lead_s, seen_ms = _decode_lead(row)
+    return lead_s if abs(now_ms - seen_ms) < DAY_MS else USUAL_LEAD_S
+
+
+def record_signer_lead(state: State, issued_s: int) -> None:
+    """At a login, remember a token from a clock that is ahead, so that revocations cover that clock's tokens."""
+    lead_s = min(issued_s - state.now_ms // SECOND_MS, _MAX_LEAD_S)
+    is_unusual = lead_s > USUAL_LEAD_S and state.settings.format >= SIGNER_LEAD_FORMAT
+    if is_unusual and lead_s >= signer_lead_s(state, state.now_ms):
+        state.put(row_keys.SIGNER_LEAD, encode((lead_s, state.now_ms)))
 
 
 def _is_wrong(state: State, stored_s: int, new_s: int) -> bool:
