@@ -8,6 +8,7 @@ from tests.support.stack import NODE_ID
 from tests.support.waiting import until
 from tests.webhook.backend import GROUP, NOTIFY, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
+from tests.webhook.limited_site import LimitedBackend, LimitedSite
 from wukong.channel.schema.ids import ChannelId
 from wukong.webhook import backlog_limit, dispatcher
 
@@ -107,3 +108,18 @@ async def test_a_long_backlog_stays_on_disk_and_arrives_in_order(
     main.recover()
     await env.until_delivered()
     assert [item["message_seq"] for item in main.items(NOTIFY)] == [1 + n // chats_count for n in range(600)]
+
+
+def test_a_long_backlog_leaves_the_disk_while_it_is_delivered() -> None:
+    site = LimitedSite(LimitedBackend(answer_s=0.5, outage_status=502), count_per_push=4, requests_limit=4)
+
+    async def work() -> None:
+        env = site.nodes[0]
+        names = [name for number in range(6_000) if env.node.slot(name := f"chat{number}") == 0]
+        await env.send_together(env.send(ChannelId(2, name)) for name in names[:1_200])
+        await asyncio.sleep(0.2)
+        site.backend.outage_status = 0
+        await asyncio.sleep(25)
+        assert 0 < env.waiting < 1_000
+
+    site.run(work)
