@@ -110,7 +110,9 @@ async def test_a_long_backlog_stays_on_disk_and_arrives_in_order(
     assert [item["message_seq"] for item in main.items(NOTIFY)] == [1 + n // chats_count for n in range(600)]
 
 
-def test_a_long_backlog_leaves_the_disk_while_it_is_delivered() -> None:
+def test_a_long_backlog_leaves_the_disk_while_it_is_delivered(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(dispatcher, "QUEUES_LIMIT", 40)
+    monkeypatch.setattr(dispatcher, "_READ_RECORDS", 4)
     site = LimitedSite(LimitedBackend(answer_s=0.5, outage_status=502), count_per_push=4, requests_limit=4)
 
     async def work() -> None:
