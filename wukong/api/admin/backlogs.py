@@ -1,6 +1,6 @@
 """The queues of the webhook, bots and plugins: list them, or discard one. Both work on a full disk."""
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from typing import Annotated
 
@@ -67,15 +67,15 @@ class Backlogs:
             released = await self._refused_events.release_all(sorted(webhooks.EVENT_NAMES), repeat=False)
             return DiscardedShape(released.events, released.more)
         await self._slots.read_all()
-        discard_in = {
+        discarders: dict[str, Callable[[int], AsyncGenerator[int]]] = {
             WEBHOOK: self._discard_events,
             DROPPED: self._discard_dropped_count,
             BOT: lambda slot: self._discard_questions(slot, owner),
             PLUGIN: lambda slot: self._discard_plugin_records(slot, body.queue),
-        }[kind]
+        }
         budget, total = TimeBudget(RUN_LIMIT_S), 0
         for slot in range(self._slots.slot_count):
-            async with aclosing(discard_in(slot)) as steps:
+            async with aclosing(discarders[kind](slot)) as steps:
                 async for count in steps:
                     total += count
                     budget.record_progress()
