@@ -295,6 +295,7 @@ def calls() -> Iterator[tuple[str, str, Any]]:
     yield "GET", "/retention?channel_id=g&channel_type=2", None
     yield "GET", "/retention?channel_id=none&channel_type=9", None
     yield "GET", "/webhook/refused", None
+    yield "GET", "/backlog", None
     yield "GET", "/bot", None
     yield "POST", "/message/report", {**group, "message_seq": 1, "uid": "b"}
     yield "GET", "/message/reports", None
