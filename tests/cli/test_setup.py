@@ -422,10 +422,10 @@ def test_a_value_that_a_file_cannot_hold_is_refused_by_its_key(machine: Machine,
 
 
 def test_a_slip_in_the_configuration_is_only_a_warning(machine):
-    machine.configure({"tokenAuthOn": "yes"})
+    machine.configure({"whitelistOffOfPersn": False})
     result = machine.run("--yes", "--only", "service")
     assert result.exit_code == 0 and UNIT in machine.files()
-    assert re.search(r"warning: \S+wk.yaml:\d+: tokenAuthOn: the value is not understood", result.stderr)
+    assert re.search(r"warning: \S+wk.yaml:\d+: whitelistOffOfPersn: is not a known setting", result.stderr)
 
 
 def test_an_existing_site_saves_its_settings_only_after_it_has_opted_in(machine: Machine) -> None:

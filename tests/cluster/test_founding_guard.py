@@ -63,6 +63,17 @@ def test_a_mark_concerns_only_its_node_and_a_local_server_gets_none(tmp_path: Pa
     assert not explain_refused_founding(local)
 
 
+def test_a_local_project_starts_over_after_its_folder_is_deleted(tmp_path: Path) -> None:
+    for _ in range(2):
+        (project := tmp_path / "project").mkdir()
+        (file := project / "wk.yaml").write_text(f"cluster: {{secret: {'s' * 40}, addr: 'tcp://127.0.0.1:1'}}")
+        config = configure(project / "data", {}, file)
+        assert not explain_refused_founding(config)
+        run_once(config)
+        assert explain_refused_founding(config)
+        shutil.rmtree(project)
+
+
 def test_a_mistyped_data_directory_does_not_start_empty(tmp_path: Path) -> None:
     (file := tmp_path / "wk.yaml").write_text("mode: release")
     run_once(configure(tmp_path / "data", SITE, file))

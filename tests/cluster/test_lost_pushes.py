@@ -11,8 +11,8 @@ from tests.support.cluster import ClusterProcesses, NodeProcess, running_cluster
 from tests.support.connection import Connection
 from tests.support.http import open_api
 from tests.support.webhooks import WebhookReceiver, webhook_receiver
+from wukong.app import lost_sessions
 from wukong.protocol.packets import Recvack
-from wukong.webhook import lost_sessions
 
 pytestmark = pytest.mark.cluster
 

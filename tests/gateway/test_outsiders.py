@@ -21,6 +21,7 @@ def judge(peer, headers):
         (OWN, {"host": OWN}),
         ("172.17.0.1", {"host": "wukongim:5001"}),
         ("fd00::7", {"host": "wukong.default.svc.cluster.local.", "user-agent": BROWSER}),
+        ("10.0.0.5", {"host": "im.corp.example:5001", "user-agent": f"{BROWSER} Safari/537.36 Hutool"}),
         ("fe80::1%eth0", {}),
         ("127.0.0.1", {"x-forwarded-for": "::1", "x-forwarded-host": "localhost:3000"}),
         *(

@@ -4,8 +4,8 @@ import random
 
 import msgspec
 import pytest
-from tests.support.clock import FakeClock
 
+from tests.support.clock import FakeClock
 from wukong.limits import DAY_MS, HOUR_MS, MINUTE_MS
 from wukong.util.aging import Aging, AgingRecord
 

@@ -10,6 +10,8 @@ from tests.support.stack import NODE_ID, make_session
 from tests.support.waiting import until
 from tests.webhook.backend import GROUP, OFFLINE_EVENT, FakeBackEnd
 from tests.webhook.conftest import Make
+from wukong.app import lost_sessions
+from wukong.app.lost_sessions import LostSessions
 from wukong.channel import commands
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.ids import stored_channel
@@ -18,8 +20,7 @@ from wukong.dispatch import login
 from wukong.dispatch.audience import Audience
 from wukong.dispatch.dispatcher import Dispatcher
 from wukong.limits import MAX_WAITING_SESSIONS
-from wukong.webhook import lost_sessions, unacknowledged
-from wukong.webhook.lost_sessions import LostSessions
+from wukong.webhook import unacknowledged
 from wukong.webhook.unacknowledged import UnacknowledgedMessages
 
 PAIR = stored_channel("a", 1, "b")

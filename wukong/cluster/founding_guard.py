@@ -30,12 +30,15 @@ def mark_paths(config: Config) -> list[Path]:
     """Return all places for this node's mark. Any of them may be read-only, or on the disk that is missing."""
     node, data_dir = config.cluster.node_id, os.path.abspath(config.data_dir)
     name = f"node-{node}-{blake2b(os.fsencode(data_dir), digest_size=8).hexdigest()}"
-    state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
-    places = [MARKS_DIRECTORY / name, Path(state, "wukong", name)]
+    places = [MARKS_DIRECTORY / name, _home_directory() / name]
     if config.file:
         # Not named after the data directory, so it also holds if dataDir is changed by mistake.
         places.append(Path(f"{config.file.absolute()}.node-{node}"))
     return [path for path in places if path.is_absolute() and not path.is_relative_to(data_dir)]
+
+
+def _home_directory() -> Path:
+    return Path(os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state"), "wukong")
 
 
 def find_mark(config: Config) -> Path | None:
@@ -85,7 +88,9 @@ class FoundingGuard:
         config, self.is_holding = self.config, False
         (config.data_dir / START_EMPTY_FILE).unlink(missing_ok=True)
         if (config.is_site or config.cluster.secret) and not config.is_trial:
-            written = [path for path in mark_paths(config) if _write_mark(path, config)]
+            # A developer who deletes a project's folder expects to start over.
+            paths = [path for path in mark_paths(config) if config.is_site or path.parent != _home_directory()]
+            written = [path for path in paths if _write_mark(path, config)]
             self.lacks_mark = not _outlives_data(written, config.data_dir)
 
 

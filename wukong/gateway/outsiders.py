@@ -65,11 +65,16 @@ def is_outsider(peer: str, own_address: str, headers: Headers, *, is_local: bool
         return True
     public_hosts = [each for each in hosts if not _is_private_host(each, own_address)]
     # A page whose name was rebound to this server sends no Origin with a GET.
-    if is_local or any(each.startswith("Mozilla/") for each in values("user-agent")):
+    if is_local or any(map(_is_browser, values("user-agent"))):
         return bool(public_hosts)
     # Backends in a company's network use its own domain. Otherwise a proxy or NAT has hidden the caller's address.
     is_from_here = _is_inside(peer, own_address, allows_private=False)
     return not clients and any(is_from_here or parse_address(each) for each in public_hosts)
+
+
+def _is_browser(user_agent: str) -> bool:
+    # Hutool, which many Java backends use, names a browser before itself.
+    return user_agent.startswith("Mozilla/") and not user_agent.endswith(" Hutool")
 
 
 def _is_inside(text: str, own_address: str, *, allows_private: bool = True) -> bool:

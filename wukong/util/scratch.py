@@ -61,7 +61,7 @@ def remove_abandoned_scratch() -> None:
     """Delete the directories that no process uses any longer, as far as this user may."""
     for root in {large_scratch_root(), Path(os.environ.get("TMPDIR") or "/tmp")}:
         for purpose in get_args(Purpose):
-            for path in root.glob(f"{scratch_prefix(purpose)}*"):
+            for path in root.glob(f"{scratch_prefix(purpose)}*"):  # ignores errors: only a sweep
                 with suppress(OSError):
                     # An empty one may be about to be locked.
                     if any(path.iterdir()):

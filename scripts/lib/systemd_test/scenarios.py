@@ -133,7 +133,7 @@ def lose_the_disk(machine: Machine) -> None:
     machine.run("""
         systemctl stop wukong
         mv /var/lib/wukong /var/lib/unmounted
-        install -d -o wukong -g wukong -m 700 /var/lib/wukong
+        install -d --owner=wukong --group=wukong -m 700 /var/lib/wukong
         cp -p /var/lib/unmounted/wk.yaml /var/lib/wukong
         systemctl start wukong
         for _ in $(seq 30); do systemctl show wukong -P StatusText | grep 'has had data' && break; sleep 1; done

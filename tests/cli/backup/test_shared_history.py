@@ -7,7 +7,7 @@ import pytest
 from wukong.channel.schema.ids import ChannelId
 from wukong.cli.backup import shared_history
 from wukong.cli.backup.restore_client import StoredMessage
-from wukong.cli.backup.shared_history import find_shared_history
+from wukong.cli.backup.shared_history import SharedHistory, find_shared_history
 
 
 @pytest.mark.parametrize(
@@ -31,4 +31,5 @@ async def test_the_histories_part_where_the_ids_differ_or_else_at_the_restore(
 
     monkeypatch.setattr(shared_history, "stored_message", lambda *key: SimpleNamespace(message_id=key[-1]))
     admin = SimpleNamespace(read_newest_message=read_newest_message)
-    assert await find_shared_history(admin, None, ChannelId(2, "lunch"), 500, lambda: fork_seq) == expected
+    fork = None if fork_seq is None else SharedHistory(fork_seq)
+    assert await find_shared_history(admin, None, ChannelId(2, "lunch"), 500, lambda: fork) == expected

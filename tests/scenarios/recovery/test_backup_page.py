@@ -263,7 +263,8 @@ def test_the_advice_for_a_full_disk_removes_old_uploads(site: Site) -> None:
 
 
 def test_a_rehearsal_serves_the_messages_without_a_configuration_and_calls_no_bots(site: Site, tmp_path: Path) -> None:
-    site.shell(f"wukong bot add helper {site.node.http_url}/bot && wukong backup job /backups")
+    site.shell(f"wukong bot add helper {site.node.http_url}/bot")
+    site.shell("wukong backup job /backups")
     (block,) = blocks_of(SECTIONS["Rehearse a restore"])
     _rsync, restore, serve = block.text.splitlines()
     with sandbox(tmp_path / "rehearsal", free_base_port(1, ports_of(""))) as place:

@@ -1,7 +1,7 @@
 """Up to where the sessions of each process have acknowledged their messages. In slot 0. Format 16.
 
 The record outlasts its process, so that msg.offline can name the users who lost a message with it
-(wukong/webhook/lost_sessions.py). It is deleted when that is done.
+(wukong/app/lost_sessions.py). It is deleted when that is done.
 """
 
 import msgspec
