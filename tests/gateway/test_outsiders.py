@@ -21,7 +21,6 @@ def judge(peer, headers):
         (OWN, {"host": OWN}),
         ("172.17.0.1", {"host": "wukongim:5001"}),
         ("fd00::7", {"host": "wukong.default.svc.cluster.local.", "user-agent": BROWSER}),
-        ("10.0.0.5", {"host": "im.corp.example:5001", "user-agent": f"{BROWSER} Safari/537.36 Hutool"}),
         ("fe80::1%eth0", {}),
         ("127.0.0.1", {"x-forwarded-for": "::1", "x-forwarded-host": "localhost:3000"}),
         *(
@@ -45,6 +44,7 @@ def test_this_machine_its_containers_and_its_development_tools_are_inside(peer, 
     ("peer", "headers"),
     [
         ("10.0.0.5", {"host": "im.corp.example.com"}),
+        ("10.0.0.5", {"host": "im.corp.example:5001", "user-agent": f"{BROWSER} Safari/537.36 Hutool"}),
         ("127.0.0.1", {"x-forwarded-for": "10.0.0.5:4711", "host": "im.example.com"}),
         ("127.0.0.1", {"forwarded": 'for="[fd00::5]:4711";proto=https', "via": "1.1 proxy"}),
     ],
