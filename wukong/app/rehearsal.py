@@ -17,7 +17,6 @@ WARNING: Final = (
 
 def is_rehearsal(config: Config, slot_0: State) -> bool:
     """Whether the data is restored or has required tokens, while nothing in the configuration suggests real users."""
-    asks_for_tokens = config.manager_token or (config.states("tokenAuthOn") and config.token_auth_on)
-    if config.is_site or asks_for_tokens or not config.cluster.is_single_node:
+    if config.is_site or config.manager_token or config.token_auth_on or not config.cluster.is_single_node:
         return False
     return slot_0.settings.token_auth_on or (was_restored(slot_0) and not config.file)
