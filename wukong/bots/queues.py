@@ -95,6 +95,8 @@ class BotQueues:
 
     def finish(self, queue: ChatQueue, *, is_handed_over: bool = False) -> None:
         """Remove the question that was last sent to the bot from its chat's queue, once it is answered or given up."""
+        if not queue.ids:
+            return  # the slot has moved to another leader during the attempt
         self.unstored.pop(queue.ids[queue.index], None)
         if not is_handed_over:
             self.crashes.pop(queue.ids[queue.index], None)

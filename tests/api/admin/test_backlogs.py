@@ -11,13 +11,14 @@ from wukong.api.admin import backlogs
 from wukong.channel.commands import (
     OP_SET,
     AddDeadLetter,
+    AdvanceWebhooks,
     BindBot,
     CountDroppedEvents,
     PutChannel,
     SendMessage,
     SetFollowers,
 )
-from wukong.channel.integrations.webhooks import NOTIFY
+from wukong.channel.integrations.webhooks import NOTIFY, OFFLINE
 from wukong.channel.schema.formats import NEWEST_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings
@@ -93,3 +94,12 @@ async def test_retention_in_the_background_keeps_the_messages_that_wait_in_a_que
     assert await kept(OTHER) == [290], "an operator's request does not wait"
     await discard(api, last)
     assert await kept(G) == [290]
+
+
+@pytest.mark.parametrize("delivered", [NOTIFY, OFFLINE])
+async def test_background_retention_waits_for_both_events_of_a_message(api: Api, delivered: int) -> None:
+    await keep(api, OTHER, count=290)
+    await discard(api, "plugin:index")
+    await api.stack.execute(OTHER.id, AdvanceWebhooks(delivered, 1_000))
+    await api.stack.use_cases.retention._run_pass()
+    assert len(api.stack.messages(OTHER)) == 300

@@ -136,6 +136,18 @@ async def test_a_recent_message_keeps_older_ones_behind_it(api: Api) -> None:
     assert seqs(api) == [3, 4, 5]
 
 
+async def test_a_message_from_the_future_is_deleted_with_the_next_one_that_is_due(api: Api) -> None:
+    base = (START_MS - MESSAGE_ID_BASE_MS - 1_000_000) << 22
+    messages = [
+        Message(base + (seq << 22), seq, 0, 0, "alice", "", START_MS // 1000 - age * 86_400, b"old")
+        for seq, age in enumerate([-400, 9, -400, 1], 1)
+    ]
+    await api.stack.execute("g", ImportMessages(G, False, messages))
+    await keep(api, days=5)
+    await api.stack.use_cases.retention._run_pass()
+    assert seqs(api) == [3, 4]
+
+
 @pytest.mark.slow
 async def test_long_logs_take_several_commands(api: Api) -> None:
     count = 3 * MESSAGES_PER_COMMAND

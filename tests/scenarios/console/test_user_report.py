@@ -66,6 +66,8 @@ async def test_a_support_operator_finds_a_user_and_their_undelivered_messages(
         async with connect(address, "alice", token="right", device_id="her-phone") as alice:
             await api.send("bob", "lunch", b"arrived")
             await anext(alice)
+        while await api.post("/user/onlinestatus", ["alice"]):
+            pass
         await api.send("bob", "lunch", b"too late")
         async with visiting(browser) as visit:
             page = visit.page

@@ -31,6 +31,8 @@ NOT_READ = {
         *("/manager/login", "/manager/link", "/cluster/transfer", "/import/messages", "/import/tokens", "/restore/"),
         *("/retention/run", "/erase", "/webhook/refused/", "/message/send", "/message/event$", "/message/update"),
         *(
+            "/backlog/discard",
+            "/retention/confirm_clock",
             "/message/revoke",
             "/user/forget",
             "/user/erase",

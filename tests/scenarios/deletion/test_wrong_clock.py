@@ -54,7 +54,8 @@ async def test_a_restart_and_a_restore_under_a_wrong_clock_keep_the_history(
     assert run_wukong("backup", tmp_path / "backups", "--api", server.http_url)[0] == 0
     assert run_wukong("restore", tmp_path / "backups", "--data-dir", restored.data_dir)[0] == 0
     await asyncio.to_thread(restored.start)
-    assert await count_after_retention(restored) == 1 and is_reported(restored)
+    assert await count_after_retention(restored) == 1
+    await until(lambda: is_reported(restored))
 
 
 @pytest.mark.cluster

@@ -15,7 +15,7 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
-from wukong.limits import DAY_MS, SECOND_MS
+from wukong.limits import DAY_MS, HOUR_MS, SECOND_MS
 from wukong.util.work_queue import TimeSlice
 
 PAGE_CHANNELS: Final = 128
@@ -62,7 +62,7 @@ async def find_due_channels(
         times_s, now_ms = await read_timestamps(slots, slot, keys, run.pace), slots.now_ms
         for (channel, age_ms), time_s in zip(aging, times_s, strict=True):
             # Without a message at its first seq, a log begins within a gap of an import.
-            if time_s is None or time_s < oldest_kept_s(now_ms, age_ms):
+            if time_s is None or time_s < oldest_kept_s(now_ms, age_ms) or is_misdated(time_s, now_ms):
                 due.add(channel)
         yield sorted(due, key=channel_part), start
         if not start:
@@ -99,6 +99,11 @@ async def read_timestamps(slots: Slots, slot: int, keys: list[bytes], pace: Time
         rows = slots.local_slot_state(slot).get_many(batch)
         times_s += [None if row is None else decode_message(row).timestamp for row in rows]
     return times_s
+
+
+def is_misdated(time_s: int, now_ms: int) -> bool:
+    """Whether a message has its time from a clock that was ahead, so that only later messages tell its age."""
+    return time_s * SECOND_MS > now_ms + HOUR_MS
 
 
 def oldest_kept_s(now_ms: int, age_ms: int) -> int:

@@ -68,7 +68,8 @@ def oldest_needed_s(state: State, channel: ChannelId) -> int | None:
     times_s = [_first_waiting_s(state, follower) for follower in state.followers.positions]
     times_s += [
         record.message.timestamp if record.message else record.at_ms // SECOND_MS
-        for record in webhooks.pending_records(state, webhooks.NOTIFY, limit=1)
+        for kind in (webhooks.NOTIFY, webhooks.OFFLINE)
+        for record in webhooks.pending_records(state, kind, limit=1)
     ]
     if state.bots:
         uids = state.bots.intersection(implicit_members(channel)).union(state.bot_members(channel_part(channel)))
