@@ -138,7 +138,7 @@ class StartupServer:
     async def _status(self) -> bytes:
         peer_directory, own = self._network.peer_directory, self._config.cluster.node_id
         addresses = {node.node_id: node.address for node in self._config.cluster.init_nodes}
-        connected = {own, *peer_directory.connected_nodes}
+        connected = {own, *peer_directory.reached_nodes}
         nodes = [
             NodeStatus(
                 id=node,
