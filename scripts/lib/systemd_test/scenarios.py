@@ -122,9 +122,9 @@ def operate(machine: Machine, guide: Guide) -> None:
     chat(machine, "connect", str(CONNECTIONS))
     say(f"ok: {CONNECTIONS:,} clients are connected through nginx at once, and each gets a message")
 
-    machine.run("sed -i 's/Timeout: 15s/Timeout: 15x/' /var/lib/wukong/wk.yaml")
+    machine.run("sed -i 's/OverdueAfter: 3h/OverdueAfter: 3x/' /var/lib/wukong/wk.yaml")
     expect("Job for wukong.service failed", machine.run("systemctl restart wukong", succeeds=False))
-    machine.run("sed -i 's/Timeout: 15x/Timeout: 15s/' /var/lib/wukong/wk.yaml; systemctl restart wukong")
+    machine.run("sed -i 's/OverdueAfter: 3x/OverdueAfter: 3h/' /var/lib/wukong/wk.yaml; systemctl restart wukong")
     say("ok: a typo fails `systemctl restart`")
 
 
