@@ -144,8 +144,10 @@ async def test_the_rollback_window_survives_restarts_and_expires(tmp_path: Path)
     assert ends[0] == ends[1] > time.time() * 1000 + DAY_MS / 2
     name = tmp_path / "data/node.json"
     node_info = json.loads(name.read_text())
-    node_info["known"][1] -= DAY_MS
+    node_info["known"][1] -= 2 * DAY_MS
     name.write_text(json.dumps(node_info))
+    # Otherwise the node remembers that it wasn't running at that time.
+    (tmp_path / "data/clock.json").unlink()
     with started(server):
         await until(lambda: status()["format"] == NEWEST_FORMAT)
 

@@ -13,7 +13,8 @@ RELEASED = json.loads(INTERFACES.read_text())
 MUST = "must be given"
 
 CORRECTED: dict[str, str] = {
-    "routes/GET /cluster/status/answers/200/troubles/null": "only servers before 0.3 omitted the list"
+    "routes/GET /cluster/status/answers/200/troubles/null": "only servers before 0.3 omitted the list",
+    "keys/webhook.msgNotifyEventRetryMaxCount": "it is accepted but ignored, so that no event is dropped",
 }
 """Intentional differences, with their reasons."""
 
