@@ -43,9 +43,8 @@ def forecast_changes(site: Site) -> list[str]:
 def _signed_tokens(site: Site) -> Iterator[str]:
     if site.config.wukong.token_secrets or site.config.wukong.token_public_keys:
         yield (
-            "signed tokens: a token whose `iat` is more than 30 s ahead is rejected, and a forgotten or "
-            "erased uid needs that claim to log in again. Synchronize the clocks of your backend and the nodes, and "
-            "sign `iat`, as the SDKs do"
+            "signed tokens: forgetting or erasing a user revokes their tokens, so a reused uid needs the claim `iat`. "
+            "Sign that claim, as the SDKs do"
         )
 
 

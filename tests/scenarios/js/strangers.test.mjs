@@ -2,7 +2,6 @@
 import assert from "node:assert/strict";
 import { after, describe, test } from "node:test";
 import { GROUP, WukongClient } from "wukong-im-client";
-import { signToken } from "wukong-im-client/backend";
 import { api, until } from "./setup.mjs";
 import { MemoryStorage } from "./storages.mjs";
 import { createClient, cut, group, numbers, open, person, post, texts, untilSynced } from "./ways.mjs";
@@ -344,14 +343,11 @@ describe("a device with a wrong clock", () => {
     for (const client of clients) {
       client.stop();
     }
-    // The backend's clock is right.
-    const token = await signToken(process.env.WUKONG_SECRET, ann);
-    const login = test.way === "connection" ? { token: () => token } : {};
     const readClockMs = Date.now;
     let aheadS = 100 * DAY_S;
     mock.method(Date, "now", () => readClockMs() + aheadS * 1000);
     await api.userMute({ ...team, uid: ann, seconds: 30 * DAY_S });
-    const options = { storage: new MemoryStorage(), uid: ann, ...login };
+    const options = { storage: new MemoryStorage(), uid: ann };
     const [earlier, { mutedUntil }] = await logIn(ann, options);
     assert.ok(mutedUntil > 0);
     await until(() => options.storage.has("muted_until") && options.storage.has("clockOffsetMs"));
