@@ -35,11 +35,11 @@ pytestmark = pytest.mark.timeout(LIMIT_S + 60)
 class Import:
     """Runs of the command that share one state directory."""
 
-    def __init__(self, directory: Path, old: OldServer, server: ServerProcess) -> None:
+    def __init__(self, directory: Path, old: OldServer, server: ServerProcess, *options: str) -> None:
         (directory / "users.txt").write_text("\n".join(old.data.talks))
         self._arguments = [
             *("import", "--from", old.url, "--to", server.http_url, "--users", str(directory / "users.txt")),
-            *("--resume", str(directory / "state"), "--json"),
+            *("--resume", str(directory / "state"), "--json", *options),
         ]
 
     async def start(self) -> asyncio.subprocess.Process:
@@ -144,7 +144,7 @@ async def test_a_killed_import_resumes_and_both_servers_end_with_equal_data(
         client = await RawConnection.open(
             "127.0.0.1", cluster[1].tcp_port, member, on_recv=lambda *recv: pushed.append(recv)
         )
-        importing = Import(tmp_path, old, cluster[2])
+        importing = Import(tmp_path, old, cluster[2], "--yes")  # because a client has logged in
         started = time.monotonic()
         for number in (signal.SIGKILL, signal.SIGINT, signal.SIGKILL):
             await interrupted(importing, old, some.randrange(20, 5 * SIZE.channels), number)
