@@ -7,6 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.support.ports import free_port
 from tests.support.skips import require_ipv6
 from wukong.util.process import bind_sockets
 
@@ -47,8 +48,9 @@ def test_wildcard_addresses_listen_in_both_families(listen: Listen, host: str) -
 
 def test_a_single_address_listens_in_one_family(listen: Listen) -> None:
     require_ipv6()
-    assert not reached("::1", listen("127.0.0.1"))
-    assert not reached("127.0.0.1", listen("::1"))
+    # The kernel may choose a port on which another program listens in the other family.
+    assert not reached("::1", listen("127.0.0.1", free_port()))
+    assert not reached("127.0.0.1", listen("::1", free_port()))
 
 
 @pytest.mark.parametrize(("lacking", "host"), [(socket.AF_INET6, "127.0.0.1"), (socket.AF_INET, "::1")])
