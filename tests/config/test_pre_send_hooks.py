@@ -127,5 +127,5 @@ def test_a_variable_can_list_several_urls(separator: str) -> None:
     ],
 )
 def test_the_forecast_names_the_checks_that_will_hold_messages_back(text: str, subjects: list[str]) -> None:
-    found = [line.partition(":")[0] for line in forecast_changes(Site(load(text)[0], {}))]
+    found = [line.partition(":")[0] for line in forecast_changes(Site(load(text)[0]))]
     assert [each for each in found if "plugin" in each or "beforeSend" in each] == subjects

@@ -24,10 +24,10 @@ def test_a_site_requires_tokens_unless_it_says_false(variables):
     for line in ("", "tokenAuthOn:", "tokenAuthOn: yes", "tokenAuth: false"):
         config, _ = load(LOCAL + line, BARE, **variables)
         assert config.token_auth_on and not config.states("tokenAuthOn")
-        assert any(each.startswith("tokenAuthOn: is now true") for each in forecast_changes(Site(config, {})))
+        assert any(each.startswith("tokenAuthOn: is now true") for each in forecast_changes(Site(config)))
     config, _ = load(LOCAL + "stress: true\ntokenAuthOn: false", BARE, **variables)
     assert not config.token_auth_on and not config.is_local_only
-    assert not any(each.startswith("tokenAuthOn") for each in forecast_changes(Site(config, {})))
+    assert not any(each.startswith("tokenAuthOn") for each in forecast_changes(Site(config)))
 
 
 @pytest.mark.parametrize("line", ["", "tokenAuthOn: true"])

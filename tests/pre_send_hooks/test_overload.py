@@ -340,6 +340,13 @@ def test_a_hook_that_is_down_is_paused_although_only_one_sender_has_messages() -
     backend.run(work)
 
 
+def test_a_hook_with_a_cache_that_slows_down_after_five_seconds_queues_checks_for_under_ten() -> None:
+    plugin: Plugin = Plugin(lambda: 0.01 if plugin.loop.time() < 5 else 0.3, pool=1, passed=0.6)
+    plugin.run(lambda: plugin.burst(plugin.add_node(1), 3_000))
+    assert plugin.outcomes[STORED] == 3_000
+    assert plugin.longest_wait_s < 10
+
+
 @pytest.mark.parametrize("slowdown_at", [1 + 0.37 * step for step in range(12)])
 def test_cache_hits_do_not_hide_that_all_real_checks_time_out(slowdown_at: float) -> None:
     plugin: Plugin = Plugin(lambda: 0.01 if plugin.loop.time() < slowdown_at else 0.3, pool=1, passed=0.6)

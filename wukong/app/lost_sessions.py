@@ -51,7 +51,7 @@ class _Lost(NamedTuple):
 
 
 class _Recent(NamedTuple):
-    """What a search needs of a message."""
+    """A recent message, reduced to the fields that the search compares."""
 
     seq: int
     message_id: int
@@ -194,7 +194,7 @@ class _Search:
         self._recent_count = 0
 
     async def find_active(self, chats: list[Chat]) -> list[Chat]:
-        """Those of the chats that may have such messages."""
+        """Return the chats whose last message may be later than the position."""
         read = partial(self._node.chat_lists.decoded_heads, chats)
         try:
             heads = await self._node.prefetch.read(read)

@@ -7,7 +7,7 @@ release may be running.
 """
 
 import glob
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
 from wukong.config.keys import Config
@@ -19,8 +19,6 @@ class Site(NamedTuple):
     """A node that this release has not run yet."""
 
     config: Config
-    node_info: Mapping[str, object]
-    """The fields of node.json. Empty if the data is not on this machine, or cannot be read."""
     requires_tokens: bool = False
     """Whether the data is known to require login tokens."""
     unadopted_paths: Sequence[str] | None = None

@@ -1,4 +1,4 @@
-"""What a node knows about the plugins that it should run, from its program files and the cluster's plugin table."""
+"""The list of plugins that a node should run, from its program files and the cluster's plugin table."""
 
 import time
 from collections.abc import Iterable

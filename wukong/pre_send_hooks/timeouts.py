@@ -6,7 +6,7 @@ _SENDERS_COUNT: Final = 8
 _WINDOW_COUNT: Final = 400
 """A hook is overloaded if it has timed out on `_SENDERS_COUNT` senders within this many new messages."""
 _MEMORY_S: Final = 120.0
-"""It may still work on abandoned checks for this long after the last of those timeouts."""
+"""Time for which a hook counts as overloaded after its last timeout, because it may work on abandoned checks."""
 
 
 class TimeoutSpread:

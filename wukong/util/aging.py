@@ -40,7 +40,7 @@ class Period(msgspec.Struct):
 
 
 class AgingRecord(msgspec.Struct):
-    """What a node remembers of its clock. Nodes, backups and later versions read it, so its fields never change."""
+    """The saved history of a clock's jumps. Nodes, backups and later versions read it, so its fields never change."""
 
     seen_ms: int
     """The clock's last reading."""

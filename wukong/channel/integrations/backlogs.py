@@ -27,7 +27,7 @@ _SEARCHED_RECORDS_COUNT: Final = 10
 
 
 class QueueSize(NamedTuple):
-    """What waits in a queue."""
+    """The number, size and age of a queue's entries."""
 
     entries: int = 0
     size_bytes: int = 0
