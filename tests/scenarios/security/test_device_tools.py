@@ -127,11 +127,13 @@ async def test_commands_create_use_show_and_end_the_token_of_one_device(
 
 
 async def test_the_console_lists_devices_and_logs_out_one_device_or_session(
-    server: ServerProcess, admin: AdminClient, browser: Browser, console_port: int
+    server: ServerProcess, browser: Browser, console_port: int
 ) -> None:
     uid, phone_id = unique("ann"), "<img src=x>phone"
-    shared, own = await admin.new_token(uid), await admin.new_token(uid, device_id=phone_id)
-    await admin.new_token(uid, device_id="unused")
+    # The fixture `admin` would close its connections in another event loop than the browser's.
+    async with AdminClient(server.http_url, TOKEN) as admin:
+        shared, own = await admin.new_token(uid), await admin.new_token(uid, device_id=phone_id)
+        await admin.new_token(uid, device_id="unused")
     async with (
         device(server, uid, phone_id, own) as phone,
         device(server, uid, "tablet", shared) as tablet,
