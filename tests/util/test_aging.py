@@ -66,6 +66,13 @@ def test_deletion_catches_up_with_a_downtime_and_reports_that_until_then() -> No
     assert (node.aging.age_ms(time_ms), node.aging.reported_lag_ms()) == (4 * DAY_MS, 0)
 
 
+def test_a_second_restart_does_not_end_the_report_of_a_jump() -> None:
+    node = Node()
+    node.jump(2 * DAY_MS, restarts=True)
+    node.jump(5_000, restarts=True)
+    assert node.aging.reported_lag_ms() == 2 * DAY_MS + 5_000
+
+
 def test_a_corrected_clock_delays_only_what_was_misdated_even_after_a_confirmation() -> None:
     node = Node()
     earlier_ms = node.clock.now_ms() - 10 * DAY_MS

@@ -122,7 +122,7 @@ class Aging:
         """The lag if operators should know of it: after a large jump, and while it delays deletions. Otherwise 0."""
         self.observe()
         record = self._record
-        is_new = any(each.doubt_ms > _DAY_MS and each.ended_ago_ms < _HOUR_MS for each in record.periods[-1:])
+        is_new = any(each.doubt_ms > _DAY_MS and each.ended_ago_ms < _HOUR_MS for each in record.periods)
         # Retention pauses for up to a day between its passes.
         has_held_back = 1000 * (self._clock.monotonic() - self._held_back_s) < _DAY_MS + _HOUR_MS
         return record.lag_ms if record.lag_ms > _HOUR_MS and (is_new or has_held_back) else 0
