@@ -76,9 +76,12 @@ class Desk:
         return bool(self.chat_of(customer)["state"] == "bot")
 
     async def open(self, customer: str, topic: str) -> bool:
-        """Open a chat with the bot, unless the customer has an open chat. Returns False if the desk is too busy."""
+        """Prepare the chat for a customer's message, and open one if needed. Returns False if the desk is too busy."""
         async with self.lock:
-            if self.chat_of(customer)["state"] not in ("new", "closed"):
+            state = self.chat_of(customer)["state"]
+            if state == "waiting":  # the desk may start before the server, so a removed agent leaves the channel here
+                await self.admin.add_subscribers(customer, ChannelType.VISITORS, [BOT], reset=True)
+            if state not in ("new", "closed"):
                 return True
             now = time.time()
             if len(self.select("SELECT id FROM chats WHERE opened > ?", now - HOUR_S)) >= NEW_CHATS_LIMIT_PER_HOUR:

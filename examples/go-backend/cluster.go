@@ -47,15 +47,8 @@ func NewCluster(urls []string, backendToken string) (*Cluster, error) {
 	return cluster, nil
 }
 
-// CreateGroup creates a group. Use a new id, because the request resets the flags of an existing group, such as a ban.
-func (c *Cluster) CreateGroup(ctx context.Context, group string, members ...string) error {
-	body := wukong.CreateBody{ChannelId: group, ChannelType: groupChannelType, Subscribers: &members}
-	return c.retry(ctx, &wukong.Ok{}, func(node *wukong.Client) (*http.Response, error) {
-		return node.PostChannel(ctx, body)
-	})
-}
-
-// AddMember adds a user to a group. Don't remove the user concurrently, because a retry would undo the removal.
+// AddMember adds a user to a group, and creates the group if it doesn't exist.
+// Don't remove the user concurrently, because a retry would undo the removal.
 func (c *Cluster) AddMember(ctx context.Context, group, uid string) error {
 	body := wukong.NewSubscribersBody{ChannelId: group, Subscribers: []string{uid}}
 	return c.retry(ctx, &wukong.Ok{}, func(node *wukong.Client) (*http.Response, error) {

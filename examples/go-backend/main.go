@@ -36,7 +36,7 @@ func run(ctx context.Context) error {
 		return err
 	}
 	group := "lunch-" + rand.Text()
-	if err := cluster.CreateGroup(ctx, group, "alice"); err != nil {
+	if err := cluster.AddMember(ctx, group, "alice"); err != nil {
 		return err
 	}
 	if err := cluster.AddMember(ctx, group, "bob"); err != nil {

@@ -74,6 +74,8 @@ def sync_access_on_commit(user: User) -> None:
 @receiver(pre_save, sender=User)
 def on_user_saving(instance: User, update_fields: frozenset[str] | None, **kwargs: object) -> None:
     old = read_access(instance)
+    if not old and instance.pk is not None:
+        instance._may_be_recreated = True  # A deleted user with this key, as in a restored backup, is still banned.
     vars(instance).setdefault("_old_access", old)  # Another handler may save the user again before ours runs.
     if not old or old.password == instance.password or (update_fields is not None and "password" not in update_fields):
         return
@@ -87,7 +89,7 @@ def on_user_saving(instance: User, update_fields: frozenset[str] | None, **kwarg
 def on_user_saved(instance: User, **kwargs: object) -> None:
     # Other changes, such as a new user, a new name or a login, must not wait for Wukong.
     old = vars(instance).pop("_old_access", None)
-    if old and old != read_access(instance):
+    if vars(instance).pop("_may_be_recreated", False) or (old and old != read_access(instance)):
         sync_access_on_commit(instance)
 
 

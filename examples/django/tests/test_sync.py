@@ -150,6 +150,15 @@ def test_a_deleted_user_has_no_access(wukong: AdminClient, project: Project, ann
     assert read_members(wukong, project.pk) == {ann.pk}
 
 
+@pytest.mark.parametrize("is_erased", [False, True])
+def test_a_deleted_user_who_is_created_again_can_log_in(ben: User, is_erased: bool) -> None:
+    User.objects.filter(pk=ben.pk).delete()
+    if is_erased:
+        call_command("sync_chat")
+    User.objects.create_user(ben.username, pk=ben.pk)
+    assert can_log_in(ben.pk)
+
+
 def test_the_command_erases_deleted_users_and_then_removes_the_records(
     wukong: AdminClient, project: Project, ann: User, ben: User
 ) -> None:

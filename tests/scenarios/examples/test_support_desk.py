@@ -251,8 +251,15 @@ async def test_chats_are_private_one_agent_gets_a_customer_and_limits_hold(desk:
         desk.execute("INSERT INTO chats (opened) VALUES (?)", *[(time.time(),)] * 1_000)
         assert await bob.send(bob.uid, hello) == 102
 
+
+async def test_a_removed_agent_gets_no_further_message_and_their_customer_returns_to_the_queue(desk: Desk) -> None:
+    admin = AdminClient(desk.server.http_url, desk.secrets["managerToken"])
+    async with admin, calling(desk) as bob, calling(desk, "eve") as eve:
         desk.execute("INSERT INTO chats (customer, state, agent) VALUES (?, 'agent', 'removed')", (bob.uid,))
+        await admin.add_subscribers(bob.uid, VISITORS, ["support-bot", "agent-removed"])
         await asyncio.to_thread(desk.restart)
+        assert await bob.send(bob.uid, text_payload("my card number")) == 1
+        assert "agent-removed" not in await admin.subscribers(bob.uid, VISITORS)
         assert await eve.post("take", channel_id=bob.uid) == {}
 
 

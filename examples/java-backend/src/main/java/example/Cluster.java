@@ -15,7 +15,6 @@ import org.openapitools.client.ApiException;
 import org.openapitools.client.JSON;
 import org.openapitools.client.api.BuildAChatApi;
 import org.openapitools.client.api.GroupsAndMembersApi;
-import org.openapitools.client.model.CreateBody;
 import org.openapitools.client.model.NewSubscribersBody;
 import org.openapitools.client.model.SendBody;
 import org.openapitools.client.model.SentShape;
@@ -48,18 +47,8 @@ final class Cluster {
   }
 
   /**
-   * Creates a group. Use a new id, because the request resets the flags of an existing group, such
-   * as a ban.
-   */
-  void createGroup(String group, List<String> members) throws ApiException, InterruptedException {
-    var body =
-        new CreateBody().channelId(group).channelType(GROUP_CHANNEL_TYPE).subscribers(members);
-    retry(node -> new BuildAChatApi(node).postChannel(body));
-  }
-
-  /**
-   * Adds a user to a group. Don't remove the user concurrently, because a retry would undo the
-   * removal.
+   * Adds a user to a group, and creates the group if it doesn't exist. Don't remove the user
+   * concurrently, because a retry would undo the removal.
    */
   void addMember(String group, String uid) throws ApiException, InterruptedException {
     var body =

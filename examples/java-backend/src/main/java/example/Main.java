@@ -27,7 +27,7 @@ public final class Main {
     HttpServer server = startWebhook(requireEnv("WK_WUKONG_WEBHOOKSECRET"));
     try (var lines = new Scanner(System.in, UTF_8)) {
       String group = "lunch-" + UUID.randomUUID();
-      cluster.createGroup(group, List.of("alice"));
+      cluster.addMember(group, "alice");
       cluster.addMember(group, "bob");
       IO.println("type messages for the group " + group);
 
