@@ -33,3 +33,18 @@ def test_flags_as_properties() -> None:
 def test_json_payloads_are_compact_utf8() -> None:
     assert json_payload({"a": "ü", "b": [1, 2]}) == '{"a":"ü","b":[1,2]}'.encode()
     assert payload_bytes({"a": 1}) == b'{"a":1}'
+
+
+@pytest.mark.parametrize(
+    ("given", "sent"),
+    [
+        ("{file}/menu.pdf?key=a-B_9", "{file}/menu.pdf"),
+        ("[a]({file}?key=abc) and {file}/b?key=abc&download.", "[a]({file}) and {file}/b?download."),
+        ("{file}/a?download&key=abc#page=2", "{file}/a?download#page=2"),
+        ("{file}/a,https://maps.example/?key=abc", "{file}/a,https://maps.example/?key=abc"),
+    ],
+)
+def test_a_payload_loses_only_the_download_keys_of_stored_files(given: str, sent: str) -> None:
+    given, sent = (each.format(file=f"https://im.example/wukong-files/wkfile{'a' * 36}") for each in (given, sent))
+    assert payload_bytes({"url": given}) == json_payload({"url": sent})
+    assert payload_bytes(given) == payload_bytes(given.encode()) == sent.encode()

@@ -1,6 +1,7 @@
 """Messages, payloads and connection states as the application sees them."""
 
 import json
+import re
 from collections.abc import Mapping
 from contextlib import suppress
 from enum import Enum
@@ -14,6 +15,11 @@ TEXT_TYPE: Final = 1
 """`type` of a text message in the payload convention of the existing SDKs: {"type": 1, "content": "..."}."""
 IMAGE_TYPE: Final = 2
 FILE_TYPE: Final = 8
+_DOWNLOAD_KEY: Final = re.compile(
+    rb"""(?P<url> wkfile[0-9a-f]{36} (?: \\?/ [^\s"<>?&#/]* )? (?: \?download )? )
+    (?P<separator> [?&] ) key=[\w-]+ (?P<more> &(?=[a-z]) )?""",
+    re.VERBOSE,
+)
 
 # any: anything that JSON can represent
 Payload = bytes | bytearray | memoryview | str | Mapping[str, Any]
@@ -167,11 +173,16 @@ def json_payload(content: Mapping[str, Any]) -> bytes:
 
 
 def payload_bytes(payload: Payload) -> bytes:
-    """Encode a payload: bytes stay as they are, text becomes UTF-8, and a mapping JSON."""
+    """Encode a payload for sending: text becomes UTF-8, and a mapping JSON. The URLs of files lose their keys."""
     if payload is None:
         raise ValueError("payload must be a mapping, a string or bytes, not None")
     if isinstance(payload, bytes | bytearray | memoryview):
-        return bytes(payload)
-    if isinstance(payload, str):
-        return payload.encode()
-    return json_payload(payload)
+        return _strip_download_keys(bytes(payload))
+    return _strip_download_keys(payload.encode() if isinstance(payload, str) else json_payload(payload))
+
+
+def _strip_download_keys(payload: bytes) -> bytes:
+    """Remove the keys of private files, with which every reader could download a file as the key's user."""
+    if b"wkfile" not in payload:
+        return payload
+    return _DOWNLOAD_KEY.sub(lambda found: found["url"] + (found["separator"] if found["more"] else b""), payload)

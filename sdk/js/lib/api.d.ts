@@ -36,7 +36,10 @@ export declare class WukongApi {
         erased: number;
         pending_nodes: number[];
     }>;
-    /** Calls `userDeviceQuit`, and resolves to the server's hint about what would let the device back in, or "". */
+    /**
+     * Calls `userDeviceQuit`, by default for all kinds of devices. Resolves to the server's hint about what would let the
+     * device back in, or "".
+     */
     logOut(body: QuitBody, { signal }?: Pick<CallOptions, "signal">): Promise<{
         hint: string;
     }>;

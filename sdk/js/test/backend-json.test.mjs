@@ -115,3 +115,11 @@ test("ids that keep their value are accepted, and the app's own data is not chec
   await api.messageSend({ ...group(objectId), from_uid: undefined, subscribers: ["😀"], payload: [{ uid: 7 }] });
   assert.equal(requests.at(-1).json.channel_id, "7");
 });
+
+test("a payload loses the download keys of stored files", () => {
+  const url = `https://im.test/wukong-files/wkfile${"a".repeat(36)}/菜单.pdf`;
+  const keyed = { url: `${url}?key=a-B_9` };
+  for (const payload of [keyed, Buffer.from(JSON.stringify(keyed))]) {
+    assert.equal(stringifyRequest(payload, "payload", false), `"${toBase64({ url })}"`);
+  }
+});

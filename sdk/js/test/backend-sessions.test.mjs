@@ -145,3 +145,13 @@ test("a request for one device is not sent while a node could ignore its id, or 
   await assert.rejects(createBackend(api, "ann", WS)("session", { device_id: 7 }), { status: 400 });
   assert.deepEqual(new Set(server.requests.map(({ path }) => path)), new Set(["/user/devices?uid=ann"]));
 });
+
+test("logOut logs out all kinds of devices unless it names one", async (context) => {
+  const { api, requests } = serve(context);
+  await api.logOut({ uid: "ann" });
+  await api.logOut({ uid: "ann", device_flag: 0 });
+  assert.deepEqual(
+    requests.map(({ json }) => json.device_flag),
+    [-1, 0],
+  );
+});

@@ -1,8 +1,8 @@
 /** No key of a stored file leaves the device, however its URL is embedded. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { stripKeys, toPayload } from "../src/client/files/key-stripping.js";
-import { decode } from "../src/client/payload.js";
+import { decode, toPayload } from "../src/client/payload.js";
+import { stripKeys } from "../src/key-stripping.js";
 
 const FILE = `https://im.example.com/wukong-files/wkfile${"7".repeat(36)}`;
 const KEY = "Ab-9_zAb-9_zAb-9_zAb-9_z";

@@ -1,4 +1,5 @@
 /** JSON of the HTTP API: 64-bit integers are strings in JavaScript, and payloads are decoded. */
+import { stripKeys, toJsonWithoutKeys } from "../key-stripping.js";
 
 /** How a value is converted. For an object or a list of objects: the conversions of its fields. */
 export type Kinds = "id" | "payload" | "text" | { readonly [field: string]: Kinds };
@@ -75,10 +76,10 @@ export function convertAnswer(value: unknown, kinds: Kinds | undefined, isRaw: b
 
 function encodePayload(payload: unknown): string {
   if (payload instanceof Uint8Array) {
-    return Buffer.from(payload).toString("base64");
+    return Buffer.from(stripKeys(Buffer.from(payload).toString("latin1")), "latin1").toString("base64");
   }
   const content = typeof payload === "string" ? { type: TEXT_CONTENT_TYPE, content: payload } : payload;
-  return Buffer.from(JSON.stringify(content)).toString("base64");
+  return Buffer.from(toJsonWithoutKeys(content)).toString("base64");
 }
 
 function decodePayload(base64: string, kind: "payload" | "text"): unknown {

@@ -1,4 +1,6 @@
 /** Conversion between JSON values and payloads in base64. */
+import { checkContent } from "../json-content.js";
+import { toJsonWithoutKeys } from "../key-stripping.js";
 import { decodeBase64, decodeUtf8, encodeBase64, encodeUtf8 } from "./encodings.js";
 
 /** JSON.stringify and the frameworks of pages overflow the stack on values that are nested much deeper. */
@@ -11,6 +13,12 @@ const largeSizes = new WeakMap<object, number>();
 /** Returns a JSON value as a payload in base64. */
 export function encode(content: unknown): string {
   return encodeText(JSON.stringify(content) ?? "");
+}
+
+/** Returns the payload in base64 for any JSON value that the user sends. @internal */
+export function toPayload(content: unknown): string {
+  checkContent("content", content);
+  return encodeText(toJsonWithoutKeys(content));
 }
 
 /** @internal */

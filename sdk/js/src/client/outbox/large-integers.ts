@@ -1,7 +1,6 @@
 /** Text edits of payloads with 64-bit integers, which JSON.parse has rounded in the client's messages. */
 import { toEditedContent } from "../content.js";
-import { toPayload } from "../files/key-stripping.js";
-import { decode, decodeText, encodeText } from "../payload.js";
+import { decode, decodeText, encodeText, toPayload } from "../payload.js";
 import { createRandomId } from "../util.js";
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;

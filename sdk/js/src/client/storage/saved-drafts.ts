@@ -4,8 +4,9 @@
  * The elements load and save them. The client removes them, because a page without elements may log the user out or
  * delete a chat. Each draft has a key of its own, so tabs overwrite each other's only in the same chat.
  */
+
+import { toJsonWithoutKeys } from "../../key-stripping.js";
 import type { RawContent } from "../content.js";
-import { toJsonWithoutKeys } from "../files/key-stripping.js";
 import { tryOptional } from "../platform/failures.js";
 import { SafeStorage } from "../platform/safe-storage.js";
 import type { ClientStorage, OutboxStorage } from "./storage.js";

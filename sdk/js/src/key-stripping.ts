@@ -1,7 +1,5 @@
 /** Removes the keys of stored files from what the user sends. A key would let every reader download as this user. */
-import { checkContent } from "../../json-content.js";
-import type { RawContent } from "../content.js";
-import { encodeText } from "../payload.js";
+import type { RawContent } from "./client/content.js";
 
 /** A file's name has up to 255 characters of 4 bytes, and the deepest encoding writes a byte as "%252525F0". */
 const NAME_LIMIT_CHARS = 255 * 4 * 9;
@@ -43,12 +41,6 @@ export function stripKeys(text: string): string {
   const toPlainUrl = (_: string, path: string, question?: string, earlier = "", and = "", after = "") =>
     path + earlier + (after ? (question ?? and) : "");
   return PATTERNS.reduce((stripped, pattern) => stripped.replace(pattern, toPlainUrl), text);
-}
-
-/** Returns the payload in base64 for any JSON value that the user sends. */
-export function toPayload(content: unknown): string {
-  checkContent("content", content);
-  return encodeText(toJsonWithoutKeys(content));
 }
 
 export function toJsonWithoutKeys(content: unknown): string {
