@@ -91,7 +91,6 @@ const client = new WukongClient({
   login: async () => me = await call("session"),
   storage: localStorage, // unsent messages survive a reload
   keepFailed: true,
-  quoteCopy: false,
   // A customer's chat has their own uid as its id.
   profiles: (ids, type) => Object.fromEntries(ids.map(id => [id, { name: type === VISITORS && !isAgent ? t("Support") : nameOf(id) }])),
 });

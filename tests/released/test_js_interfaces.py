@@ -174,7 +174,9 @@ def test_the_tests_of_the_released_package_still_pass(project: Path, released_pa
         file = project / Path(name).relative_to("tests/scenarios/js")
         file.parent.mkdir(exist_ok=True)
         # Only the outdated tests use the packages of earlier releases.
-        file.write_text(re.sub(r'import .* from "\./released-.*', "", text_of(commit, name)))
+        text = re.sub(r'import .* from "\./released-.*', "", text_of(commit, name))
+        # The upgrade step for a program that reads the copy in a reply.
+        file.write_text(text.replace("new WukongClient({ ...own,", "new WukongClient({ quoteCopy: true, ...own,"))
     files = file_settings(maxBytes="100KiB", dailyBytes="1MiB")
     own = {"slotCount": 3, "tokenSecret": SECRET, "userCalls": list(ALL_GRANTS), "files": files}
     if "private-files" in scripts:

@@ -137,13 +137,7 @@ class SampleConversation:
         for index, line in enumerate(chat.lines[stored_count:], stored_count):
             content = _to_content(line, language)
             if line.is_reply:
-                quoted = chat.lines[index - 1]
-                content["reply"] = {
-                    "message_id": previous_id,
-                    "message_seq": index,
-                    "from_uid": quoted.sender,
-                    "payload": _to_content(quoted, language),
-                }
+                content["reply"] = {"message_id": previous_id, "message_seq": index}
             sent = await self._use_cases.messages.send(
                 channel_id=name_for(line.sender),
                 channel_type=chat.type,

@@ -19,8 +19,6 @@ export function startClient({ uid, url }: Account, onEnd: () => void): WukongCli
       return session?.uid === uid ? session.token : null;
     },
     keepFailed: true,
-    // A reply only names its original, so a deleted message leaves no copy on the server.
-    quoteCopy: false,
     // It has the chats and what waits to be sent, so the page works without a network.
     storage: createIndexedDbStorage(),
     // A real app fetches names and avatars from its back end here. Channels have their names in `chat.data`.

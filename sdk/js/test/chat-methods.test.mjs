@@ -2,11 +2,11 @@
 import assert from "node:assert/strict";
 import { chatTest, quoteOf } from "./chat-world.mjs";
 
-chatTest("a reply quotes the present text of its original, unless copies are off", async (world, team) => {
+chatTest("only with quoteCopy, a reply has a copy of the present text of its original", async (world, team) => {
   const row = team.store("old");
   for (const [quoteCopy, copy] of [
-    [undefined, "new"],
-    [false, undefined],
+    [true, "new"],
+    [undefined, undefined],
   ]) {
     const { chat } = await world.start({ isOpen: true, quoteCopy });
     const [replyTo] = chat.messages;
@@ -103,12 +103,20 @@ chatTest("the lists of a moderator have their cursors", async (world, team) => {
   });
 });
 
-chatTest("fetched replies have their originals, and all reads pass hideDeleted on", async (world, team) => {
-  team.store(quoteOf(team.store("real"), "forged"));
-  const { chat } = await world.start({ isOpen: true, hideDeleted: true });
-  assert.deepEqual((await chat.fetchMessages([2]))[0].reply.text, "real");
-  assert.ok(world.calls.filter((each) => each.channel_id).every((each) => each.hide_deleted === 1));
-});
+chatTest(
+  "fetched replies have their originals, and all forwarded reads hide a deleted chat's messages",
+  async (world, team) => {
+    team.store(quoteOf(team.store("real"), "forged"));
+    const calls = [];
+    const backend = async (name, body) => {
+      calls.push(body);
+      return name === "session" ? { url: "ws://test", uid: "ann", calls: ["sync"] } : world.answer(name, body);
+    };
+    const { chat } = await world.start({ isOpen: true, backend });
+    assert.deepEqual((await chat.fetchMessages([2]))[0].reply.text, "real");
+    assert.deepEqual([...new Set(calls.filter((each) => each.channel_id).map((each) => each.hide_deleted))], [1]);
+  },
+);
 
 chatTest("a chat stays open until its last subscriber has left", async (world, team) => {
   const { chat, close } = await world.start({ isOpen: true });

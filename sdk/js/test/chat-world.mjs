@@ -97,6 +97,7 @@ class Group {
       channelType: row.channel_type,
       fromUid: row.from_uid,
       timestamp: row.timestamp,
+      expire: row.expire,
       payload: row.payload,
       header: { syncOnce: Boolean(row.header.sync_once) },
       setting: { stream: Boolean(row.event_meta) },

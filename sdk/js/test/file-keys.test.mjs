@@ -15,7 +15,7 @@ function keysTest(title, body) {
   chatTest(title, async (world, team, context) => {
     const server = makePrivate(world);
     const picture = team.store(pictureOf(1));
-    const device = await world.start({ isOpen: true, storage: world.storage });
+    const device = await world.start({ isOpen: true, storage: world.storage, quoteCopy: true });
     assert.deepEqual(shownIn(device.chat), [urlOf(1, "first")]);
     world.calls = [];
     /** Lets the client's timers run for this long, while its pings get their answers. */

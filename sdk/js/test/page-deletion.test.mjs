@@ -57,20 +57,6 @@ pageTest(
   },
 );
 
-for (const [hideDeleted, text] of [
-  [false, /earlier messages are kept/],
-  [true, /You lose its messages/],
-]) {
-  pageTest(`with a back end, the confirmation follows hideDeleted: ${hideDeleted}`, async (page, world, team) => {
-    fillRead(team, 1);
-    const session = { url: "ws://test", uid: "ann", calls: GRANTS };
-    const backend = async (name, body) => (name === "session" ? session : world.answer(name, body));
-    await page.open({ ...INBOX, options: { backend, hideDeleted } });
-    await ask(page);
-    assert.match(page.read(".details")[0], text);
-  });
-}
-
 pageTest("a chat whose deletion fails returns to the list, with the reason", async (page, world, team) => {
   fillRead(team, 1);
   await page.open(INBOX);

@@ -139,7 +139,7 @@ draftTest("a stop keeps a draft for the next start, and emptying the field remov
 });
 
 pageTest("without a storage, a draft ends with the client", async (page, world) => {
-  await page.open();
+  await page.open({ options: { storage: null } });
   await page.type("secret");
   page.client.stop();
   page.client.start();

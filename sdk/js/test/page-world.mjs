@@ -162,7 +162,8 @@ export function pageTest(title, body) {
     } finally {
       document.body.replaceChildren();
       document.body.removeAttribute("lang");
-      await world.pass(0);
+      await world.stop();
+      window.sessionStorage.clear();
     }
   });
 }

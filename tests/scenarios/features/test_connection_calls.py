@@ -255,8 +255,9 @@ async def test_the_other_devices_of_a_user_learn_that_a_chat_has_changed(
     assert await take_hints() == [group, group]
 
     await api.create(live := unique("live"), [ann], kind=9)
-    await api.remove(live, [ann], kind=9)
     assert await take_hints() == [set(), set()]
+    await api.remove(live, [ann], kind=9)
+    assert await take_hints() == [{(live, 9)}, set()]
 
 
 @pytest.mark.parametrize(("member_count", "hint_count"), [(100, 1), (101, 0)])

@@ -418,8 +418,7 @@ describe("the client", { concurrency: 4 }, () => {
     await chat.send({ type: 1, content: "yes", mention: { uids: [ben] } }, { replyTo: chat.lastMessage });
     await until(() => chat.lastMessage.messageSeq === 2);
     await chat.edit(chat.lastMessage, "no");
-    const payload = { type: 1, content: "noon?" };
-    const reply = { message_id, message_seq: 1, from_uid: ben, from_name: ben, payload };
+    const reply = { message_id, message_seq: 1 };
     assert.deepEqual(chat.lastMessage.content, { type: 1, content: "no", mention: { uids: [ben] }, reply });
     assert.deepEqual([chat.lastMessage.reply.text, chat.lastMessage.version], ["noon?", 1]);
   });

@@ -39,7 +39,7 @@ scenario("each member has a key of their own, which ends with the membership", W
 
 scenario("neither a quote nor a forward shows a picture from deleted history", WAYS, async (tools) => {
   const { ann, ben, logIn, teamOf } = tools;
-  const [chat, theirs] = [await logIn(ann), await logIn(ben)].map(teamOf);
+  const [chat, theirs] = [await logIn(ann, { quoteCopy: true }), await logIn(ben)].map(teamOf);
   await chat.sendFile(picture());
   const original = chat.lastMessage;
   await findPicture(theirs);

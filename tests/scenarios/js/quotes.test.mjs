@@ -120,7 +120,7 @@ describe("a quote", { concurrency: 4 }, () => {
   });
 
   scenario("can name a message that still waits, without a copy", ONE_WAY, async ({ ann, logIn, teamOf }) => {
-    const client = await logIn(ann, { quoteCopy: false });
+    const client = await logIn(ann);
     const chat = teamOf(client);
     cut(client);
     const original = chat.send("noon?");

@@ -109,7 +109,7 @@ class Network {
 function optionsOf(way, uid, urls, network) {
   return way === "connection"
     ? { url: urls, uid, token: () => signToken(process.env.WUKONG_SECRET, uid) }
-    : { backend: network.wrap(createBackend(api, uid, { wsUrl: urls, grants: GRANTS })), hideDeleted: true };
+    : { backend: network.wrap(createBackend(api, uid, { wsUrl: urls, grants: GRANTS })) };
 }
 
 /** Returns a stopped client with its `network`. way: one of WAYS. */

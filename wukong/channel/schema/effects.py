@@ -147,7 +147,7 @@ class ChatChanged(msgspec.Struct, frozen=True, gc=False):
     """Effect: a chat's entry in the lists of some users has changed, so their clients that want hints are notified.
 
     They have read, marked, muted, pinned or deleted it, or their role, their mute or their place on its denylist has
-    changed. Joining and leaving have MembersChanged instead. Channel types without conversations have neither hint."""
+    changed. Joining and leaving have MembersChanged instead. Without conversations, only leaving has a hint."""
 
     channel: ChannelId
     uids: list[str] | None

@@ -10,15 +10,6 @@ const PAGE_COUNT = 30;
 const LOGIN_ATTEMPTS_COUNT = 10;
 const LOGIN_PAUSE_MS = 1_000;
 
-/** Returns where unsent messages survive a reload, unless the browser forbids storage. */
-function findStorage() {
-  try {
-    return sessionStorage;
-  } catch {
-    return undefined;
-  }
-}
-
 /** Repeats a request that a slow or starting server has not answered. */
 async function repeat(request, attemptsCount) {
   try {
@@ -110,7 +101,6 @@ export class User {
       backend: (name, body) => session.call(name, body),
       login: () => session.logIn(),
       keepFailed: true,
-      storage: findStorage(),
       profiles: listProfiles,
       pageCount: PAGE_COUNT,
     });

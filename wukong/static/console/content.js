@@ -29,10 +29,12 @@ function readParts(value, depth = 0) {
   const isImage = type === IMAGE || type === String(IMAGE);
   const hasFile = isImage || type === FILE || type === String(FILE);
   const hasQuote = typeof reply === "object" && reply !== null && depth < QUOTE_DEPTH;
+  const quote = hasQuote && { names: [...new Set([reply.from_name, reply.from_uid].map(toText))].filter(Boolean), ...readParts(reply.payload, depth + 1) };
   return {
     text: toText(value?.content ?? value),
     file: hasFile ? { isImage, name: toText(name), url: toText(url), size: Number.isSafeInteger(size) && size > 0 ? size : 0 } : null,
-    quote: hasQuote ? { names: [...new Set([reply.from_name, reply.from_uid].map(toText))].filter(Boolean), ...readParts(reply.payload, depth + 1) } : null,
+    // Most replies only name their original.
+    quote: quote && textsOf(quote).length ? quote : null,
   };
 }
 

@@ -43,7 +43,7 @@ function showUnread(client) {
 
 await forgetPreviousUser()
 if (uid) {
-  const client = new WukongClient({ url, uid, token, profiles, storage, keepFailed: true, quoteCopy: false })
+  const client = new WukongClient({ url, uid, token, profiles, storage, keepFailed: true })
   // The client stops when the login has ended. Django then redirects to the login page.
   client.on('state', ({ state }) => state === 'stopped' && location.reload())
   client.start()

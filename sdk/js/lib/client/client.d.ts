@@ -64,7 +64,7 @@ export declare class WukongClient extends Target {
     on<Name extends keyof Events>(name: Name, listener: (value: Events[Name]) => void): () => void;
     /** Connects, and reconnects until `stop`, or until the login ends. */
     start(): void;
-    /** Disconnects. Actions that wait are rejected, but stay in the option `storage` for the next start. */
+    /** Disconnects. Actions that wait are rejected, but stay in the storage for the next start. */
     stop(reason?: string): void;
     /** Stops in all tabs, and forgets the user's chats, drafts and outbox. A back end with the call `logout` also ends the token. */
     logout(): Promise<void>;

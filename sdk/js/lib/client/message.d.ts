@@ -43,6 +43,8 @@ export interface Message extends CheckedContent {
     /** The version of the content, which is 0 until the message is edited, recalled or erased. */
     readonly version: number;
     readonly updatedAtMs?: number;
+    /** For a message that was sent with `expire`: the time in unix seconds from which its chat hides it. */
+    readonly expiresAt?: number;
     /** Whether the message was removed: recalled by `revoker`, or erased if that is empty. */
     readonly isRemoved: boolean;
     readonly revoker: string;

@@ -25,8 +25,11 @@ export interface Options<Chat> {
     login?: (() => Login | Promise<Login>) | undefined;
     /** Whether failed messages stay in `messages`, for `retry` and `discard`. */
     keepFailed?: boolean | undefined;
-    /** Keeps what waits to be sent across reloads. An asynchronous one also keeps the chats, for a start without a network. */
-    storage?: ClientStorage | OutboxStorage | undefined;
+    /**
+     * Keeps what waits to be sent across reloads. An asynchronous one also keeps the chats, for a start without a network.
+     * null: the client stores nothing. Default: a page's `sessionStorage`
+     */
+    storage?: ClientStorage | OutboxStorage | null | undefined;
     /** The room for a user's chats in the storage. Default: 1,500,000, but 0 in a synchronous one such as `localStorage` */
     storageBytes?: number | undefined;
     /** Returns the names and avatars of users or channels, for `client.profile` and `chat.profile`. */
@@ -39,9 +42,9 @@ export interface Options<Chat> {
     upload?: ((file: File & {
         readonly uri?: string;
     }, chat: Chat, onProgress: (progress: number) => void) => UploadTarget | string | Promise<UploadTarget | string>) | undefined;
-    /** false: a reply only names its original, and WuKongIM's SDKs cannot show the quote. Default: it has a copy */
+    /** For apps on WuKongIM's SDKs: a reply has a copy of its original, which outlives a recall. Default: it only names it */
     quoteCopy?: boolean | undefined;
-    /** With a back end: hide the messages from before the user deleted a chat. Without one, they are always hidden. */
+    /** @deprecated It has no effect, because the messages from before the user deleted a chat are always hidden. */
     hideDeleted?: boolean | undefined;
     /** The WebSocket class. Default: the global one */
     WebSocket?: (new (url: string) => unknown) | undefined;

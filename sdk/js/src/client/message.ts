@@ -45,6 +45,8 @@ export interface Message extends CheckedContent {
   /** The version of the content, which is 0 until the message is edited, recalled or erased. */
   readonly version: number;
   readonly updatedAtMs?: number;
+  /** For a message that was sent with `expire`: the time in unix seconds from which its chat hides it. */
+  readonly expiresAt?: number;
   /** Whether the message was removed: recalled by `revoker`, or erased if that is empty. */
   readonly isRemoved: boolean;
   readonly revoker: string;
@@ -161,9 +163,15 @@ export function parseRow(row: MessageShape, channelId: string, channelType: numb
     // The field stays, so that the row of a recalled answer overwrites it.
     ...(row.bot && { isBot: true, isStopped: isStopped || undefined }),
     ...(row.updated_at_ms && { updatedAtMs: row.updated_at_ms }),
+    ...toExpiry(row),
     ...(row.locked && { isLocked: true }),
     ...(row.header.sync_once && { isCommand: true }),
   };
+}
+
+/** @internal Converts the lifetime of a row or a push. */
+export function toExpiry({ timestamp, expire }: { timestamp: number; expire?: number }): Pick<Message, "expiresAt"> {
+  return expire ? { expiresAt: timestamp + expire } : {};
 }
 
 function findStreamError(row: MessageShape): string | undefined {

@@ -9,7 +9,7 @@ export function createDeleteItem(context: Context, chat: Chat, anchor: HTMLEleme
   const item = { label: words.get("deleteChat"), icon: "recall", isDangerous: true } as const;
   const ask = () => {
     const effects = [
-      words.get(chat.keepsDeletedMessages ? "deleteKeepsMessages" : "deleteRemovesMessages"),
+      words.get("deleteRemovesMessages"),
       ...(listUnsent(chat).length > 0 ? [words.get("deleteDiscardsUnsent")] : []),
     ];
     const confirmed = { ...item, run: () => deleteChat(context, chat) };

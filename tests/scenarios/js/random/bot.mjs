@@ -32,7 +32,7 @@ class Bot {
 
   #createClient() {
     const login = dice.chance(0.3)
-      ? { backend: BACKEND, hideDeleted: dice.chance(0.5) }
+      ? { backend: BACKEND }
       : { url: NODES, token: () => signToken(process.env.WUKONG_SECRET, UID) };
     const options = { ...login, uid: UID, start: "unread", chatCount: dice.pick([1, 1, 3, undefined]) };
     log.push(`the bot starts with ${JSON.stringify(options)}`);

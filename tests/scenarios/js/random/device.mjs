@@ -48,10 +48,6 @@ export class Device {
     return this.settings.options.chatCount;
   }
 
-  get keepsDeleted() {
-    return Boolean(this.settings.isForwarded) && !this.settings.options.hideDeleted;
-  }
-
   /** start: the ledger's `generation`, the last `seqs` of the chats before the page, and its `timeMs`. */
   async start(openChats = [], start = undefined) {
     const page = { link: new Link(), received: [], start, lastSync: undefined };

@@ -28,23 +28,22 @@ const RUN_LIMIT_MS = 270_000;
 
 let stepsCount = 0;
 
-/** keepsDeleted: the app shows the messages from before the deletion of a chat, which needs a backend. */
-function drawSettings(dice, keepsDeleted) {
-  const isForwarded = dice.chance(0.25) || keepsDeleted;
+function drawSettings(dice) {
+  const isForwarded = dice.chance(0.25);
   const options = {
     pageCount: drawSize(dice),
     // The build for WeChat keeps its limits, so it would correct the unread count of a short list only after 30 seconds.
     chatCount: OWNS_SERVER && !process.env.MINI_PROGRAM && dice.chance(0.5) ? drawSize(dice) : undefined,
     previewBytes: dice.pick([20, undefined]),
     keepFailed: dice.chance(0.7),
-    hideDeleted: isForwarded ? !keepsDeleted : dice.chance(0.5),
+    quoteCopy: dice.chance(0.5),
   };
   return { options, isForwarded, isListening: dice.chance(0.7), firstNode: dice.below(3), hasStorage: true };
 }
 
 function createDevice(uid, index) {
   const dice = new Dice(`${SEED} device ${index}`);
-  const settings = drawSettings(dice, dice.chance(0.2));
+  const settings = drawSettings(dice);
   const isBrowser = "WUKONG_BROWSER" in process.env && uid === USERS[0];
   const Platform = process.env.MINI_PROGRAM ? MiniProgramPlatform : ContextPlatform;
   const delayMs = dice.pick([0, 1, 5, 25]);
@@ -71,7 +70,7 @@ function chooseSteps() {
 async function startPage(device, dice) {
   const openChats = chatsOf(device.uid).filter(() => dice.chance(0.4));
   if (dice.chance(UPDATE_PROBABILITY)) {
-    device.settings = drawSettings(dice, device.keepsDeleted);
+    device.settings = drawSettings(dice);
   }
   log.push(`${device.name} starts a page with [${openChats}] and ${JSON.stringify(device.settings)}`);
   const seqs = OWNS_SERVER && device.isListening ? await ledger.readLastSeqs(device.uid) : {};

@@ -6,11 +6,11 @@ import { allChatsOf, call, GROUPS, toFields } from "./world.mjs";
 
 const decode = (base64) => Buffer.from(base64, "base64").toString();
 
-async function readHistory({ uid, keepsDeleted }, chat) {
+async function readHistory({ uid }, chat) {
   const rows = [];
   for (let hasMore = true; hasMore;) {
     const above = rows.at(-1)?.message_seq ?? 0;
-    const page = await call(uid, "history", { ...toFields(chat), above, limit: 100, hide_deleted: !keepsDeleted });
+    const page = await call(uid, "history", { ...toFields(chat), above, limit: 100, hide_deleted: true });
     rows.push(...page.messages);
     hasMore = page.more;
   }
@@ -74,8 +74,8 @@ async function compareWithServer(device, screen) {
 }
 
 /** Returns the screen of a new device that has loaded everything, and the problems of that device itself. */
-export async function readNewDevice({ uid, keepsDeleted }) {
-  const device = new Device(`new device of ${uid}`, uid, { options: { pageCount: 100 }, isForwarded: keepsDeleted });
+export async function readNewDevice({ uid }) {
+  const device = new Device(`new device of ${uid}`, uid, { options: { pageCount: 100 } });
   const refresh = () => until(() => device.run("call", { method: "refresh" }));
   await device.start();
   await until(async () => (await device.run("describe")).state === "connected");

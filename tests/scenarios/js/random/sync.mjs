@@ -19,9 +19,8 @@ const STALE_AFTER_MS = 1_600;
 const newDevices = new Map();
 
 async function getNewDevice(device) {
-  const key = `${device.uid} ${device.keepsDeleted}`;
-  newDevices.set(key, newDevices.get(key) ?? readNewDevice(device));
-  return newDevices.get(key);
+  newDevices.set(device.uid, newDevices.get(device.uid) ?? readNewDevice(device));
+  return newDevices.get(device.uid);
 }
 
 /** Repeats a check of all devices until it returns no problems. Throws those that remain. */

@@ -23,7 +23,6 @@ export declare const ENGLISH: {
     deleteChat: string;
     confirmDeleteChat: string;
     deleteRemovesMessages: string;
-    deleteKeepsMessages: string;
     deleteDiscardsUnsent: string;
     deleteWaits: string;
     pinned: string;

@@ -1,6 +1,6 @@
 /**
  * The messages of a chat as programs get them: with the user's own changes, the growing texts of streams and the
- * originals of their quotes, with the present URLs of their files, and without what blocked users have written.
+ * originals of their quotes, with the present URLs of their files, and without expired ones and those of blocked users.
  */
 
 import { findLast } from "../arrays.js";
@@ -9,6 +9,7 @@ import type { KeyedMessages } from "../files/keyed-messages.js";
 import type { Message } from "../message.js";
 import { countLargeBytes } from "../payload.js";
 import type { ChatEntry } from "./chat-entry.js";
+import type { Expiries } from "./expiries.js";
 import type { MessageStore } from "./message-store.js";
 import { type Original, withOriginal } from "./originals.js";
 import type { OwnChanges } from "./own-changes.js";
@@ -31,6 +32,7 @@ interface ViewedChat {
   readonly changes: OwnChanges;
   readonly streams: StreamTexts;
   readonly keyed: KeyedMessages;
+  readonly expiries: Expiries;
 }
 
 type ViewContext = Pick<Context, "connection" | "covers">;
@@ -41,6 +43,7 @@ export class ChatView {
   #entry: ChatEntry;
   #streams: StreamTexts;
   #keyed: KeyedMessages;
+  #expiries: Expiries;
   #context: ViewContext;
   #isHidden: (uid: string) => boolean;
   #withoutHiddenReactions = new WeakMap<Message, Message>();
@@ -48,7 +51,7 @@ export class ChatView {
   #replies = new WeakMap<Message, { original: Original; shown: Message }>();
 
   constructor(
-    { store, entry, changes, streams, keyed }: ViewedChat,
+    { store, entry, changes, streams, keyed, expiries }: ViewedChat,
     context: ViewContext,
     isHidden: (uid: string) => boolean,
   ) {
@@ -57,6 +60,7 @@ export class ChatView {
     this.#entry = entry;
     this.#streams = streams;
     this.#keyed = keyed;
+    this.#expiries = expiries;
     this.#context = context;
     this.#isHidden = isHidden;
   }
@@ -77,8 +81,7 @@ export class ChatView {
   }
 
   get lastMessage(): Message | undefined {
-    // A backend may show messages from before the chat's deletion, but other devices would not find them for the list.
-    const oldestSeq = Math.max(this.#lookBackSeq, this.#entry.server?.first_seq ?? 0);
+    const oldestSeq = this.#lookBackSeq;
     const stored = this.#findLast((each) => each.messageSeq >= oldestSeq && this.isShown(each));
     const last = findLast(this.#store.outgoing, (own) => !(stored && hasOvertaken(stored, own))) ?? stored;
     return last && this.show(last);
@@ -116,7 +119,8 @@ export class ChatView {
     return isBlank && !excerpt && newest.hasOlder && newest.firstSeq > this.#entry.readSeq + 1;
   }
 
-  readonly isShown = ({ fromUid }: Message): boolean => !this.#isHidden(fromUid);
+  readonly isShown = (message: Message): boolean =>
+    !this.#isHidden(message.fromUid) && !this.#expiries.hasExpired(message);
 
   /** Returns the first seq from this one on that is not that of a hidden message. */
   skipHidden(firstSeq: number): number {

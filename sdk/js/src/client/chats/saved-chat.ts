@@ -17,17 +17,20 @@ export interface SavedChat {
   names: [id: string, type: number][];
 }
 
-/** Returns the content to store for a message. */
+/** Returns the content to store for a message; nothing for an expired one, which only keeps its place. */
 type ReadContent = (message: Message) => unknown;
 
 /** isOutdated: a sync has said that the entry has changed. limitBytes: for the messages. */
 export function saveChat(chat: Chat, current: Entry, isOutdated: boolean, limitBytes: number): SavedChat {
   // A stored chat's mark is at its last message or later, so the id before that would only take room.
   const { previous_id, ...entry } = current;
-  const { id, type, store, plan } = chat;
+  const { id, type, store, plan, expiries } = chat;
   const isCurrent = !isOutdated && plan.hasReadEdits;
   // The copy in a reply would keep the text of its original after an erasure.
   const readContent: ReadContent = (message) => {
+    if (expiries.hasExpired(message)) {
+      return undefined;
+    }
     const { content, reply } = message;
     const original = isCurrent && store.findOriginal(message);
     // After a restore, another message may have the seq.
@@ -35,6 +38,7 @@ export function saveChat(chat: Chat, current: Entry, isOutdated: boolean, limitB
     const isIntact =
       isSame &&
       original.version === 0 &&
+      !expiries.hasExpired(original) &&
       store.isConfirmed(original.messageSeq) &&
       original.messageSeq >= entry.first_seq;
     return reply?.messageSeq && !isIntact ? { ...content, reply: { ...content.reply, payload: undefined } } : content;
@@ -66,7 +70,11 @@ function toEntry(chat: Chat, entry: Entry, readContent: ReadContent): Entry {
   }
   const message = createMessage(parseRow(entry.message, chat.id, chat.type));
   const content = readContent(message);
-  return content === message.content ? kept : { ...kept, message: { ...entry.message, payload: encode(content) } };
+  if (content === message.content) {
+    return kept;
+  }
+  const { stream_data, event_meta, ...withoutStream } = entry.message;
+  return { ...kept, message: { ...(content === undefined ? withoutStream : entry.message), payload: encode(content) } };
 }
 
 function toPage(
@@ -104,6 +112,7 @@ function toPage(
     ),
     pins: plan.hasPins && pins.length === store.pins.messages.length ? pins : undefined,
     unconfirmedSeqs: [...messages, ...pins].map((each) => each.messageSeq).filter((seq) => !store.isConfirmed(seq)),
+    hasExpiries: true,
   };
 }
 
@@ -121,5 +130,6 @@ function takeLast(messages: MessageFields[], limitBytes: number): MessageFields[
 function toFields(message: Message, readContent: ReadContent): MessageFields {
   const { key, state, error, progress, localUrl, isSending, isOfOtherTab, text, image, file, reply, ...fields } =
     message;
-  return { ...fields, content: readContent(message) };
+  const content = readContent(message);
+  return { ...fields, content, ...(content === undefined && { streamed: undefined }) };
 }

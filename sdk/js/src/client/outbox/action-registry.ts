@@ -8,6 +8,7 @@ import { errorCode, withCode } from "../error-code.js";
 import { ActionFailed, BackendError, Refused } from "../errors.js";
 import type { Options } from "../options.js";
 import { decode, encode } from "../payload.js";
+import { createLeaveQuestion } from "../platform/web-extras.js";
 import type { Action, Change, Failure, Origin, Sending } from "./action.js";
 import { type ChangeItem, Item, type MessageItem } from "./item.js";
 import { SavedActions } from "./outbox-storage.js";
@@ -43,6 +44,7 @@ export class ActionRegistry {
   #queues = new Map<string, Queue>();
   #createdCount = 0;
   #saved: SavedActions | undefined;
+  #setLeaveQuestion = createLeaveQuestion(() => this.all.some((item) => this.#isLostWithTab(item)));
 
   /** advance: begins the actions whose turn it is. */
   constructor(context: OutboxContext, advance: (queue: Queue) => void) {
@@ -119,6 +121,7 @@ export class ActionRegistry {
     const queue = this.findQueue(item.action);
     this.messagesCount += item.isMessage() && !this.has(item) ? 1 : 0;
     this.#byId.set(item.action.id, item);
+    this.#setLeaveQuestion?.(true);
     this.#queues.set(queue.key, queue);
     queue.put(item);
     this.show(item);
@@ -139,11 +142,21 @@ export class ActionRegistry {
     }
   }
 
-  /** Writes the action to the storage, and tells the other tabs. */
+  /** Whether closing the tab would lose what the user has done. Marks and signs of typing are not worth a question. */
+  #isLostWithTab(item: Item): boolean {
+    const { action } = item;
+    const isMinor = action.name === "send" ? action.noPersist : action.name === "read" || action.name === "unread";
+    const isKept = this.#context.storage.isShared && item.saving && !this.#unsaved.has(item) && !item.hasUnsavedFile;
+    return !(isMinor || isKept || item.error || item.found);
+  }
+
+  /** Writes the action to the storage, and tells the other tabs that can read it there. */
   save(item: Item): void {
     if (this.saved && item.chat) {
       item.saving = this.#write(this.saved, item);
-      this.#context.tabs.post("saved", { action: item.action });
+      if (this.#context.storage.isShared) {
+        this.#context.tabs.post("saved", { action: item.action });
+      }
     }
   }
 
@@ -264,6 +277,7 @@ export class ActionRegistry {
     const queue = this.findQueue(item.action);
     this.messagesCount -= item.isMessage() && this.has(item) ? 1 : 0;
     this.#byId.delete(item.action.id);
+    this.#setLeaveQuestion?.(this.#byId.size > 0);
     queue.remove(item);
     const { sent } = outcome;
     const stored = sent && item.localUrl && item.isMessage() && item.toMessage(this.#context.connection, sent);

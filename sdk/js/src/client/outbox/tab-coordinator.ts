@@ -38,8 +38,8 @@ export class TabCoordinator {
   constructor(context: OutboxContext, items: ActionRegistry) {
     this.#context = context;
     this.#items = items;
-    const { tabs } = context;
-    tabs.on<{ action: Action }>("saved", ({ action }) => items.saved && this.#adopt(action, true));
+    const { storage, tabs } = context;
+    tabs.on<{ action: Action }>("saved", ({ action }) => items.saved && storage.isShared && this.#adopt(action, true));
     tabs.on<Outcome & { id: string; failure?: Failure }>("ended", ({ id, sent, payloadCrc32, isNeedless, failure }) => {
       this.#onEnded(id, { sent, payloadCrc32, isNeedless, error: failure && fromFailure(failure) });
     });
@@ -273,14 +273,14 @@ export class TabCoordinator {
     return !item.error && !this.#items.isMine(item);
   }
 
-  /** A tab without a connection hands its actions to one that has a connection. */
+  /** A tab without a connection hands its actions to one that has a connection and the same storage. */
   #onAsked(tab: string, isLoggedIn: boolean): void {
-    const { tabs, connection } = this.#context;
+    const { storage, tabs, connection } = this.#context;
     const own = this.#items.all.filter((item) => this.#items.isMine(item) && item.saving && !item.error);
     if (own.length > 0) {
       tabs.post("answered", { ids: own.map((item) => item.action.id) });
     }
-    for (const item of isLoggedIn && !connection.isLoggedIn ? own : []) {
+    for (const item of storage.isShared && isLoggedIn && !connection.isLoggedIn ? own : []) {
       void this.#handOver(item, tab);
     }
   }

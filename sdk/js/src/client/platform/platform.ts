@@ -18,11 +18,12 @@ export function createPlatform(
   onError: (error: Error) => void,
   host: Host,
 ): Platform {
+  const storage = options.storage ?? undefined;
   const target = options.backend ?? options.url ?? [];
   const addresses = typeof target === "function" ? [] : [target].flat().map(String);
   return {
     host,
-    storage: new SafeStorage(options.storage, onError),
-    tabs: new Tabs(owner, addresses, options.storage),
+    storage: new SafeStorage(storage, onError),
+    tabs: new Tabs(owner, addresses, storage),
   };
 }

@@ -9,6 +9,7 @@ import { withCode } from "../error-code.js";
 import { toError } from "../errors.js";
 import type { ClientStorage, OutboxStorage } from "../storage/storage.js";
 import { ignore } from "../util.js";
+import { findSessionStorage } from "./web-extras.js";
 
 const TIMEOUT_MS = 5_000;
 
@@ -28,9 +29,11 @@ interface Writes {
 }
 
 export class SafeStorage {
-  /** False without the option `storage`: then nothing is found, and nothing is kept. */
+  /** False without a storage: then nothing is found, and nothing is kept. */
   readonly isEnabled: boolean;
   readonly isAsync: boolean;
+  /** False for `sessionStorage`, which other tabs cannot read, and which ends with its tab. */
+  readonly isShared: boolean;
   /** Rises with each operation that fails. A list that was read while it rose may be incomplete. */
   failuresCount = 0;
   #storage: ClientStorage | OutboxStorage | undefined;
@@ -40,6 +43,7 @@ export class SafeStorage {
   constructor(storage: ClientStorage | OutboxStorage | undefined, onError: (error: Error) => void) {
     this.isEnabled = Boolean(storage);
     this.isAsync = Boolean(storage && "getAllKeys" in storage);
+    this.isShared = this.isEnabled && storage !== findSessionStorage();
     this.#storage = storage;
     this.#onError = onError;
   }

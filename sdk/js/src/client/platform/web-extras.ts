@@ -1,4 +1,5 @@
 /** The features of browsers that the client uses if they exist. Each function gives undefined otherwise. */
+import type { OutboxStorage } from "../storage/storage.js";
 import { tryOptional } from "./failures.js";
 
 export function findNativeEvents(): { Target: typeof EventTarget; Event: typeof CustomEvent } | undefined {
@@ -38,6 +39,19 @@ export interface TabChannel {
 /** Node has a BroadcastChannel too, but the clients of a server's process are not the tabs of one person. */
 export function findTabChannel(): (new (name: string) => TabChannel) | undefined {
   return tryOptional(() => location && (BroadcastChannel as new (name: string) => TabChannel));
+}
+
+/** Node has a `sessionStorage` too, but all clients of a server's process would share it. A sandboxed frame has none. */
+export function findSessionStorage(): OutboxStorage | undefined {
+  return tryOptional(() => document.defaultView?.sessionStorage ?? undefined);
+}
+
+/** Returns a switch for the browser's question before the page is left. The browser asks only if `isNeeded` says so then. */
+export function createLeaveQuestion(isNeeded: () => boolean): ((isOn: boolean) => void) | undefined {
+  const page = tryOptional(() => document.defaultView);
+  const ask = (event: Event) => isNeeded() && event.preventDefault();
+  // Firefox keeps no page with such a listener in its cache for the back button.
+  return page ? (isOn) => page[isOn ? "addEventListener" : "removeEventListener"]("beforeunload", ask) : undefined;
 }
 
 export function isPageHidden(): boolean | undefined {

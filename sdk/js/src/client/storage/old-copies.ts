@@ -20,7 +20,9 @@ export function upgradeEntry(entry: StoredEntry): Entry {
  */
 export function upgradePage(page: StoredPage, uid: string): Page {
   if (page.unconfirmedSeqs) {
-    return { ...page, unconfirmedSeqs: page.unconfirmedSeqs };
+    // Only a read tells which messages of a page from version 0.16 expire.
+    const seqs = [...page.messages, ...(page.pins ?? [])].map((each) => each.messageSeq);
+    return { ...page, unconfirmedSeqs: page.hasExpiries ? page.unconfirmedSeqs : seqs };
   }
   const mayBeGuess = (each: MessageFields) => each.fromUid === uid || each.streamed !== undefined;
   const withoutParts = (each: MessageFields) => (each.isStreaming ? { ...each, streamed: undefined } : each);

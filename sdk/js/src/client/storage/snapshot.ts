@@ -40,6 +40,8 @@ export interface Page {
   pins: MessageFields[] | undefined;
   /** The messages whose content the server has not confirmed. A start shows them, and its sync reads them again. */
   unconfirmedSeqs: number[];
+  /** Missing in the copies up to version 0.16, whose messages lack `expiresAt`. */
+  hasExpiries?: true;
 }
 
 /** A page as any version has written it. Only `upgradePage` makes it one that a chat accepts. */

@@ -79,7 +79,8 @@ export class Search {
       const loaded = findLoaded(chat, found);
       // The chat has the user's own recall or edit at once, also without a network.
       const hit = loaded && (loaded.isChanging || loaded.version > found.version) ? loaded : found;
-      return hit.isRemoved || blocked.has(hit.fromUid) || doubted.has(chat) || chat.error ? [] : hit;
+      const isGone = hit.isRemoved || chat.expiries.hasExpired(hit);
+      return isGone || blocked.has(hit.fromUid) || doubted.has(chat) || chat.error ? [] : hit;
     });
   }
 

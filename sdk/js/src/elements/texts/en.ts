@@ -26,7 +26,6 @@ export const ENGLISH = {
   confirmDeleteChat: "Delete this chat for you?",
   deleteRemovesMessages:
     "You lose its messages on all your devices, and cannot undo this. Others keep theirs. The chat returns with its next message.",
-  deleteKeepsMessages: "The chat leaves your list until its next message. Its earlier messages are kept.",
   deleteDiscardsUnsent: "Your unsent messages in this chat are discarded.",
   deleteWaits: "The chat will be deleted when you are back online.",
   pinned: "Pinned",

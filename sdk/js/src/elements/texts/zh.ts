@@ -28,7 +28,6 @@ export const CHINESE: Record<TextName, string> = {
   confirmDeleteChat: "要为自己删除这个会话吗？",
   deleteRemovesMessages:
     "聊天记录会从你的所有设备上删除，且无法恢复。其他人的记录不受影响。有新消息时，会话会重新出现。",
-  deleteKeepsMessages: "会话会从你的列表中移除，有新消息时重新出现。聊天记录仍会保留。",
   deleteDiscardsUnsent: "这个会话中尚未发出的消息会被丢弃。",
   deleteWaits: "恢复连接后将删除这个会话。",
   pinned: "已置顶",
