@@ -12,6 +12,7 @@ from tests.support.waiting import until
 from wukong.channel.commands import EndIncarnation, PutChannel
 from wukong.dispatch import pre_send_hooks
 from wukong.dispatch.login import CLIENT_CLOSED
+from wukong.limits import MAX_FILES_PER_MESSAGE
 from wukong.pre_send_hooks.adaptive_limit import START_LIMIT_COUNT
 from wukong.pre_send_hooks.hook import PreSendHook
 from wukong.pre_send_hooks.messages import STORE, HookRequest, HookResult
@@ -230,3 +231,17 @@ async def test_over_the_limit_of_pending_messages_the_queue_is_full(monkeypatch:
     answer.set()
     await until(relieved.is_set)
     assert not stack.sessions.congested
+
+
+async def test_too_many_files_are_stored_neither_from_a_client_nor_from_a_hook() -> None:
+    files = "".join(f"wkfile{number:036x}" for number in range(MAX_FILES_PER_MESSAGE + 1))
+
+    async def add_files(_: HookRequest) -> HookResult:
+        return HookResult(files.encode())
+
+    stack = HookStack(FakeHookClient(add_files))
+    number = await stack.begin()
+    for seq, text in enumerate((files, "plain"), 1):
+        stack.send_text(number, text, seq=seq)
+    await stack.until_answered(2)
+    assert ([ack.reason_code for ack in stack.gateway.acks], stack.stored) == ([9, 1], ["plain"])

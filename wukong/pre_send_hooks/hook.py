@@ -14,6 +14,7 @@ from collections import Counter, OrderedDict, defaultdict
 from dataclasses import KW_ONLY, dataclass, field
 from typing import Final, NamedTuple
 
+from wukong.channel.messages.files.ids import TOO_MANY_FILES, has_too_many_files
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.limits import MAX_PAYLOAD_BYTES, edit_limit_bytes
 from wukong.pre_send_hooks.adaptive_limit import AdaptiveLimit
@@ -350,6 +351,8 @@ class PreSendHook:
         limit_bytes = edit_limit_bytes(self.payload_limit_bytes) if request.edited is True else self.payload_limit_bytes
         if payload is not None and len(payload) > limit_bytes:
             raise HookFailed(f"the hook returned a payload of {len(payload)} bytes; the limit is {limit_bytes}")
+        if payload is not None and has_too_many_files(payload):
+            raise HookFailed(TOO_MANY_FILES)
         if not 0 <= reason <= MAX_REASON:
             raise HookFailed(f"the hook returned the reason code {reason}, but the code must be from 0 to {MAX_REASON}")
         return result

@@ -133,6 +133,7 @@ test("null omits an optional id in a URL, but never widens a filter to other use
   for (const method of ["getMessageSearch", "getConnz", "getUserLogins"]) {
     await rejects(api[method]({ uid: null }), /^uid must be a string/);
   }
+  await rejects(api.getMessageSearch({ text: "noon", uid: undefined }), /^uid is undefined/);
 });
 
 test("each client logs the first hint of each endpoint", async (context) => {

@@ -125,7 +125,28 @@ async def test_a_stranger_finds_nothing_without_words_even_after_marking_the_cha
     api.stack.clock.ms += 1_000
     await api.stack.execute(channel.id, UpdateConversation(channel, "eve", CONVERSATION_OP_CLEAR))
     assert await found_seqs(api, "eve", where) == ([], [])
-    assert len((await search_all(api, uid="", **where))[0]) == 1
+    assert len((await search_all(api, **where))[0]) == 1
+
+
+async def test_an_empty_filter_does_not_widen_a_read_or_a_deletion(api: Api) -> None:
+    await create_group(api, "a", "b")
+    await send(api, from_uid="a")
+    for path in (
+        "/message/search?text=noon&uid=",
+        "/message/search?text=&uid=&from_uid=a&since=0&until=0&limit=20&cursor=",
+        "/message/search?text=noon&channel_id=",
+        "/message/reports?channel_id=",
+        "/message/reported?channel_id=",
+        "/user/restricted?uid=",
+    ):
+        assert "is empty" in await api.refused(path, method="GET"), path
+    for path, body in (
+        ("/plugins/wk.plugin.search/search", {"uid": ""}),
+        ("/erase", {"uid": "a", "channel_id": ""}),
+        ("/retention/run", {"channel_id": ""}),
+    ):
+        assert "is empty" in await api.refused(path, body), path
+    assert (await search_all(api, text="", uid="b", from_uid="", channel_id=""))[0] == [("g", 1)]
 
 
 @pytest.mark.parametrize(

@@ -60,6 +60,11 @@ def refuse_if(condition: bool, text: str, hint: str = "") -> None:
         raise RequestRefused(text, hint=hint)
 
 
+def refuse_empty_filter(name: str, value: object, everything: str) -> None:
+    """Raise RequestRefused for a filter that is given but empty, so that an unset variable doesn't select all."""
+    refuse_if(value == "", f"{name} is empty; specify a value, or omit it to select {everything}")
+
+
 def query_int(request: web.Request, name: str, default: int = 0) -> int:
     """Read an integer parameter from the request's query: 0 if it is invalid, the default if it is absent."""
     text = request.query.get(name)

@@ -32,6 +32,12 @@ export function checkFields({ path, fields }, body) {
         throw new TypeError("channel_id is missing: pass it, or omit channel_type to act on all channels");
     }
 }
+/** Throws TypeError for a search whose `uid` is undefined, which a URL would omit. */
+export function checkSearchUser({ path }, parameters) {
+    if (path === "/message/search" && "uid" in parameters && parameters.uid === undefined) {
+        throw new TypeError("uid is undefined: pass the user's id, or omit it to search the messages of all users");
+    }
+}
 /** Throws TypeError for a deletion with an empty filter, which the server would read as "all". */
 export function checkDeletionFilter({ path }, body) {
     const { channel_id, all, event } = (toJsonValue(body) ?? {});

@@ -35,6 +35,13 @@ export function checkFields({ path, fields }: Route, body: object): void {
   }
 }
 
+/** Throws TypeError for a search whose `uid` is undefined, which a URL would omit. */
+export function checkSearchUser({ path }: Route, parameters: object): void {
+  if (path === "/message/search" && "uid" in parameters && parameters.uid === undefined) {
+    throw new TypeError("uid is undefined: pass the user's id, or omit it to search the messages of all users");
+  }
+}
+
 /** Throws TypeError for a deletion with an empty filter, which the server would read as "all". */
 export function checkDeletionFilter({ path }: Route, body: object): void {
   const { channel_id, all, event } = (toJsonValue(body) ?? {}) as Record<string, object | undefined>;

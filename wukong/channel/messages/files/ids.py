@@ -18,6 +18,10 @@ ID_CHARS: Final = 42
 ID_PATTERN: Final = "wkfile[0-9a-f]{36}"
 TOKEN_PATTERN: Final = "[0-9a-f]{36}"
 """The end of an upload's address: the slot and the secret."""
+TOO_MANY_FILES: Final = (
+    f"the payload contains too many files; the limit is {MAX_FILES_PER_MESSAGE} different files and "
+    f"{MAX_FILE_URLS_PER_MESSAGE} URLs of files, so use several messages"
+)
 
 _SLOT_DIGITS: Final = 4
 _ID: Final = re.compile(ID_PATTERN.encode())
@@ -55,3 +59,11 @@ def named_files(payload: bytes, log_format: int = NEWEST_FORMAT) -> list[str]:
     searched_count = MAX_FILE_URLS_PER_MESSAGE if log_format >= DISTINCT_FILES_FORMAT else MAX_FILES_PER_MESSAGE
     different = dict.fromkeys(found[0] for found in islice(_ID.finditer(payload), searched_count))
     return [file_id.decode() for file_id in islice(different, MAX_FILES_PER_MESSAGE)]
+
+
+def has_too_many_files(payload: bytes) -> bool:
+    """Whether a payload has more ids than `named_files` examines, so that its last files would be lost."""
+    if payload.count(FILE_MARKER) <= MAX_FILES_PER_MESSAGE:
+        return False
+    file_ids = [found[0] for found in islice(_ID.finditer(payload), MAX_FILE_URLS_PER_MESSAGE + 1)]
+    return len(file_ids) > MAX_FILE_URLS_PER_MESSAGE or len(set(file_ids)) > MAX_FILES_PER_MESSAGE
