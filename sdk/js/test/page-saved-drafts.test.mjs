@@ -103,6 +103,25 @@ draftTest("each user and each chat has a draft of its own", async (page, world) 
   assert.equal(readField(page), "for Bob");
 });
 
+pageTest("a text that is rejected after a reload returns to the field of its chat", async (page, world, team) => {
+  world.group("other");
+  const release = world.hold("send");
+  const held = world.answers.send;
+  world.answers.send = ({ messageSeq }) => messageSeq && team.rows.pop() && held({ reasonCode: 100 });
+  await openTab(page, world);
+  await page.type("darn");
+  await page.press("Enter");
+  await leave(world);
+  await openTab(page, world, {}, { channel: "other" });
+  const second = Object.assign(document.createElement("wukong-chat"), { client: page.client });
+  document.body.append(second);
+  await release();
+  second.remove();
+  assert.equal(world.errors.splice(0).length, 1);
+  await reload(page, world);
+  assert.equal(readField(page), "darn");
+});
+
 pageTest("edits, quotes and attachments are not saved", async (page, world, team) => {
   team.store("theirs");
   team.store("mine", "ann");

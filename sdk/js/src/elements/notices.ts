@@ -1,8 +1,9 @@
 /** The banners of an element: the state of the connection, and the outcome of the user's last action. */
 import { errorCode } from "../client/error-code.js";
 import { NO_LOGOUT_REASON } from "../client/errors.js";
-import type { Events } from "../wukong-client.js";
+import type { ActionFailed, Events } from "../wukong-client.js";
 import type { BaseContext } from "./base-context.js";
+import { restoreFailedText } from "./composer/draft.js";
 import { drawIconButton } from "./controls.js";
 import { type Child, h } from "./dom.js";
 import type { TextName } from "./options.js";
@@ -123,9 +124,13 @@ export class Notices {
   }
 
   /** Shows a photo that was not shrunk, and the failure of an action from before a reload. The client repeats other work. */
-  #onError(error: Error & Partial<ChatName> & { action?: ChatName & { name: string } }): void {
+  #onError(error: Error & Partial<ChatName> & { action?: ActionFailed["action"] }): void {
     const { action, channelId = "", channelType = 0 } = error;
     logExplanation(this.#context.client, error);
+    // After "lost", another tab may have sent the message, or logged the user out.
+    if (action && errorCode(error) !== "lost") {
+      restoreFailedText(this.#context.client, action);
+    }
     if (errorCode(error) === "shrink_failed" && this.#showsChat({ channelId, channelType })) {
       this.showError(error);
     } else if (action && action.name !== "read" && this.#showsChat(action)) {
