@@ -67,7 +67,6 @@ def read_memory_bytes(process_name: str) -> int:
 async def measure_page(page: Controls, process_name: str, count: int, has_workers: bool) -> str:
     async with asyncio.timeout(TIMEOUT_S):
         await page.evaluate(WAIT_FOR_CHAT)
-        await page.evaluate("void (inbox.features = 'media')")
         if not has_workers:
             await page.evaluate("void delete window.Worker")
         samples = [read_memory_bytes(process_name)]

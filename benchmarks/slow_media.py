@@ -79,7 +79,7 @@ class Benchmark:
             await page.wait_for_function(
                 "() => window.client?.canSendFiles && inbox.shadowRoot && inbox.chat?.isLoaded !== false"
             )
-            await page.evaluate("inbox.features = 'media voice'")
+            await page.evaluate("inbox.features = 'voice'")
             yield page
             states = await page.evaluate("inbox.chat.messages.map((each) => each.error?.message ?? each.state)")
             assert set(states) == {"sent"}, states

@@ -158,7 +158,7 @@ sendTest("React Native gets the address as the body, and a signed type stays", a
   setGlobal(context, "navigator", { product: "ReactNative" });
   const headers = { "CONTENT-type": "signed" };
   const { chat } = await world.reload({ ...OPTIONS, upload: () => ({ uploadUrl: "/put", headers }) });
-  chat.sendFile(PICKED);
+  chat.sendFile(PICKED, { media: "original" });
   await world.pass();
   assert.deepEqual([puts[0].body, puts[0].headers], [{ uri: PICKED.uri, name: "a.png", type: "image/png" }, headers]);
 });

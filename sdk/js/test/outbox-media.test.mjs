@@ -1,4 +1,4 @@
-/** Files with the option `media`: their preparation, their covers, and uploads on a link that keeps breaking. */
+/** Photos and videos: their preparation, their covers, and uploads on a link that keeps breaking. */
 import assert from "node:assert/strict";
 import { resolveObjectURL } from "node:buffer";
 import { test } from "node:test";
@@ -34,6 +34,9 @@ function mediaTest(title, body) {
     const preparations = [];
     const prepareFile = (original, mode, wantsCover, cancellation) =>
       new Promise((resolve, reject) => {
+        if (mode === "clean") {
+          return resolve({ file: original });
+        }
         const file = new File(["small"], original.name.replace("heic", "jpg"), { type: "image/jpeg" });
         const result = { file, kind: "picture", cover: wantsCover ? new Blob(["cover"]) : undefined };
         const finish = (fields) => resolve({ ...result, width: 4, height: 3, ...fields }) ?? world.pass(100);
@@ -122,11 +125,13 @@ mediaTest("the app's upload gets one call with the prepared file", async ({ team
   assert.deepEqual([files, storedIn(team)[0].url, storedIn(team)[0].cover], [["a.jpg"], "/a", undefined]);
 });
 
-mediaTest("nothing is prepared without the option, for a picked file, or on a platform that cannot", async (tools) => {
+mediaTest("nothing is shrunk without the option, for a picked file, or on a platform that cannot", async (tools) => {
   const { world, openTab, preparations, puts, send, answerAll } = tools;
   await send(pdf(), {});
   await send({ uri: "data:,bytes", name: "a.png", type: "image/png" });
-  const { chat } = await openTab({ host: { ...createWebHost(world.socketClass), prepareFile: undefined } });
+  const { chat } = await openTab({
+    host: { ...createWebHost(world.socketClass), prepareFile: undefined, findPosition: () => "none" },
+  });
   await send(pdf(), SMALL, chat);
   await answerAll();
   assert.deepEqual([preparations, await bodiesOf(puts)], [[], ["bytes", "bytes", "bytes"]]);
@@ -181,18 +186,24 @@ mediaTest("the original is not under the key from which a tab of 0.8 uploads", a
   assert.deepEqual([bytesIn(world), world.values.get(action.replace(":", "-file:"))], [[ORIGINAL], undefined]);
 });
 
-mediaTest("a file whose check a reload has cut off needs consent, and a tab of 0.9 cannot read it", async (tools) => {
+mediaTest("a file that may keep its position needs consent, and a tab of 0.9 cannot read it", async (tools) => {
   const { world, team, puts, preparations, send, reload, answerAll } = tools;
-  await send(photo(), { ...SMALL, check: new Promise(() => {}) });
-  assert.deepEqual([preparations, filesIn(world).map(([key]) => key.endsWith('"unchecked"]'))], [[], [true]]);
+  await send();
+  assert.deepEqual(
+    filesIn(world).map(([key]) => key.endsWith('"unchecked"]')),
+    [true],
+  );
   const { chat } = await reload();
   await world.pass(4_000);
-  await preparations[0].finish({ mayHavePosition: true });
-  assert.deepEqual([errorCode(chat.lastMessage.error), puts], ["may_have_position", []]);
-
+  await preparations[1].finish({ mayHavePosition: true });
   chat.retry(chat.lastMessage);
   await world.pass(100);
-  await preparations[1].finish({ mayHavePosition: true });
+  await preparations[2].finish({ mayHavePosition: true });
+  assert.deepEqual([errorCode(chat.lastMessage.error), puts], ["may_have_position", []]);
+
+  chat.sendAnyway(chat.lastMessage);
+  await world.pass(100);
+  await preparations[3].finish({ mayHavePosition: true });
   await answerAll();
   assert.deepEqual([team.rows.length, waitingKeys(world)], [1, []]);
 });

@@ -36,7 +36,7 @@ function createGate() {
 function draftTest(title, body, properties) {
   pageTest(title, async (page, world, team, context) => {
     world.files = { url: "https://chat.example/wukong-files/", max_bytes: LIMIT_BYTES, can_upload: true };
-    await page.open({ features: "media", options: { keepFailed: true }, ...properties });
+    await page.open({ options: { keepFailed: true }, ...properties });
     const queued = [];
     const sendFile = context.mock.method(page.chat, "sendFile", async ({ name }, { media }) => {
       queued.push(`${name} ${media}`);
@@ -59,7 +59,7 @@ function draftTest(title, body, properties) {
   });
 }
 
-draftTest("only the feature prepares files, and only a large photo has the switch", async (test) => {
+draftTest("photos shrink by default, and only a large one has the switch", async (test) => {
   const { page, queued, drop, say } = test;
   await drop(createPhoto("icon.jpg", 1000), createZip("a.zip", 10));
   assert.deepEqual(page.read('[role="switch"]'), []);
@@ -70,12 +70,7 @@ draftTest("only the feature prepares files, and only a large photo has the switc
   await say("");
   await drop(createPhoto("next.jpg"));
   await say("");
-  await page.set({ features: "search voice multimedia" });
-  await drop(createPhoto("original.jpg"), createRaw());
-  assert.deepEqual(page.read('[role="switch"], .consent'), []);
-  await say("");
-  const prepared = ["icon.jpg small", "a.zip small", "full.jpg full", "next.jpg small"];
-  assert.deepEqual(queued, [...prepared, "original.jpg undefined", "raw.tif undefined"]);
+  assert.deepEqual(queued, ["icon.jpg small", "a.zip small", "full.jpg full", "next.jpg small"]);
 });
 
 draftTest("a picked, pasted or dropped file that may keep its position needs consent", async (test) => {
@@ -187,9 +182,8 @@ draftTest("the draft refuses a file above the limit, unless it will shrink", asy
   await page.click("Full size");
   assert.deepEqual(page.read('.problem, [aria-checked="false"]'), ["Full size", `a.jpg is too large. ${limit}`]);
   await say("");
-  await page.set({ features: "" });
-  await drop(createPhoto("d.jpg", LIMIT_BYTES), createPhoto("e.jpg", LIMIT_BYTES));
-  assert.deepEqual(page.read(".files li, .problem"), [`d.jpg, e.jpg are too large. ${limit}`]);
+  await drop(createZip("d.zip", LIMIT_BYTES + 1), createZip("e.zip", LIMIT_BYTES + 1));
+  assert.deepEqual(page.read(".files li, .problem"), [`d.zip, e.zip are too large. ${limit}`]);
   assert.deepEqual(queued, ["a.jpg small", "c.zip small"]);
 });
 

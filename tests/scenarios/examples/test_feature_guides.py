@@ -169,7 +169,7 @@ async def test_a_viewer_writes_in_the_live_room(app: Sandbox, admin: AdminClient
     token = await functions["viewer_token"](admin, secret_of(app, "WK_WUKONG_TOKENSECRET"), "bob")
     [element] = guide_blocks("live.md", "html")
     changes = (
-        ('<wukong-inbox features="search members online media voice" markdown="bots"></wukong-inbox>', element.text),
+        ('<wukong-inbox features="search members online voice" markdown="bots"></wukong-inbox>', element.text),
         ("querySelector('wukong-inbox'), { client, channel: to }", "querySelector('wukong-chat'), { client }"),
         ("return response.text()", f"return '{token}'"),
     )

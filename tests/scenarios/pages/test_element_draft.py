@@ -16,7 +16,6 @@ from tests.support.server import ROOT, ServerProcess
 
 pytestmark = pytest.mark.timeout(240)
 LIMIT_BYTES = 600_000
-TURN_ON = "(inbox) => { inbox.features = 'media' }"
 TYPE_AND_RELOAD = """(field) => {
     for (const letter of "words") {
         field.value += letter;
@@ -73,8 +72,8 @@ async def test_a_photo_above_the_limit_is_picked_offline_and_arrives_small(
     [photo] = await save_photos(browser, tmp_path, size=(2400, 1800))
     assert photo.stat().st_size > LIMIT_BYTES
     ann = await site.visit(site.ann, forgiven=[AWAY, "ERR_INTERNET_DISCONNECTED"])
-    async with ann.page.expect_request_finished(lambda request: request.url.endswith("/wukong-media.js")):
-        await ann.evaluate(TURN_ON)
+    await expect(ann.locator(".attach")).to_be_visible()
+    assert not await ann.page.evaluate("performance.getEntries().some(({ name }) => name.includes('wukong-media'))")
     await ann.page.evaluate("client.pause()")
     await ann.page.context.set_offline(True)
     await ann.locator("input[type=file]").set_input_files(photo)
@@ -95,7 +94,6 @@ async def test_a_page_without_that_code_asks_about_a_photo_and_sends_originals(
     [photo] = await save_photos(browser, tmp_path, size=(400, 300))
     ann = await site.visit(site.ann, forgiven=["wukong-media.js", "TrustedScriptURL"])
     await ann.page.route("**/wukong-media.js", lambda route: route.fulfill(status=404))
-    await ann.evaluate(TURN_ON)
     await ann.locator("input[type=file]").set_input_files([photo, ROOT / "sdk/js/package.json"])
     await expect(ann.get_by_role("alert")).to_have_text(f"{photo.name} may reveal where it was taken.")
     await ann.page.keyboard.press("Enter")

@@ -16,7 +16,7 @@ from tests.support.photos import LATITUDE, save_photos
 
 # ruff: noqa: F811
 pytestmark = pytest.mark.timeout(240)
-TURN_ON = "void (inbox.features = 'media voice')"
+TURN_ON = "void (inbox.features = 'voice')"
 HOLD_CHECKS = """void (() => {
     File.prototype.slice = () => ({ arrayBuffer: () => new Promise(() => {}) });
     const startTimer = setTimeout;
@@ -32,7 +32,6 @@ async def photo(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> P
 
 
 async def send_and_reload_during_the_check(site: Site, page: DrivenPage, path: Path) -> None:
-    await page.evaluate(TURN_ON)
     await page.evaluate(HOLD_CHECKS)
     await page.choose_file(path)
     await page.click("textarea")

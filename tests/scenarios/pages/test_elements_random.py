@@ -260,7 +260,6 @@ class World:
             await self.page.evaluate(
                 "(held) => holdPhoto(...held)", [interruption, self.rng.choice((name, "cover.jpg"))]
             )
-        await self.inbox.evaluate("(inbox) => { inbox.features = 'media' }")
         await self.inbox.locator("input[type=file]").set_input_files({"name": name, "mimeType": "", "buffer": photo})
         await self.inbox.locator(".composer textarea").press("Enter")
         await self.page.wait_for_function(

@@ -39,7 +39,7 @@ function AddMember({ user, chat }) {
 export function Messenger({ user }) {
   const { chat } = user;
   useEffect(() => connectInbox(user), []);
-  return html`<wukong-inbox ref=${user.inbox} class=${chat ? "has-chat" : ""} features="search members online media voice" markdown="bots">
+  return html`<wukong-inbox ref=${user.inbox} class=${chat ? "has-chat" : ""} features="search members online voice" markdown="bots">
     <${Sidebar} user=${user} />
     ${chat && html`<${ExplainLink} user=${user} chat=${chat} />`}
     ${chat && html`<${AddMember} key=${chat.id} user=${user} chat=${chat} />`}

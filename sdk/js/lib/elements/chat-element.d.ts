@@ -37,7 +37,7 @@ export declare class WukongChatElement extends Base {
     /** The messages that are rendered as Markdown: those of "bots", or "all". By default none. */
     get markdown(): MarkdownScope | null;
     set markdown(scope: MarkdownScope | null | undefined);
-    /** The optional parts, as far as the grants allow: any of "search members online media voice delete". By default none. */
+    /** The optional parts, as far as the grants allow: any of "search members online voice delete". By default none. */
     get features(): string;
     set features(features: string | null | undefined);
     /** Reads the open chat's members at once, as after your back end has changed them. */

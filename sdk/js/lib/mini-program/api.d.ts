@@ -45,6 +45,8 @@ interface UploadOptions extends Callbacks<Answer> {
 interface FileSystemManager {
     readFile: (options: {
         filePath: string;
+        position?: number;
+        length?: number;
     } & Callbacks<{
         data: unknown;
     }>) => void;

@@ -153,7 +153,7 @@ export class WukongChatElement extends Base {
     this.setAttribute("markdown", scope ?? "");
   }
 
-  /** The optional parts, as far as the grants allow: any of "search members online media voice delete". By default none. */
+  /** The optional parts, as far as the grants allow: any of "search members online voice delete". By default none. */
   get features(): string {
     return this.getAttribute("features") ?? "";
   }

@@ -1,9 +1,8 @@
 /** An element's view of one client. It draws the parts, and keeps the focus. */
-import { loadMedia } from "../client/platform/web-media.js";
 import type { WukongClient } from "../wukong-client.js";
 import type { Host } from "./base-context.js";
 import { ChatList } from "./chat-list.js";
-import { type Context, hasFeature } from "./context.js";
+import type { Context } from "./context.js";
 import { isTouchScreen } from "./controls.js";
 import { Conversation } from "./conversation.js";
 import { h, patch, toClasses, type VNode } from "./dom.js";
@@ -29,7 +28,6 @@ export class View implements Context {
   #list: ChatList | undefined;
   #conversation: Conversation | undefined;
   #focusSelector = "";
-  #hasRequestedMedia = false;
   /** Set while a drawing waits for the next frame. */
   #cancelFrame: (() => void) | undefined;
   #languages: MutationObserver;
@@ -98,7 +96,6 @@ export class View implements Context {
     const focused = this.#root.activeElement as HTMLElement | null;
     this.words = this.words.update(findLanguage(this.host), texts, this.host.markdown);
     this.#followChat();
-    this.#preloadMedia();
     patch(this.#root, [this.#drawFrame()]);
     this.#conversation?.onDrawn();
     this.#list?.onDrawn();
@@ -130,16 +127,6 @@ export class View implements Context {
       this.#conversation = chat ? new Conversation(this, chat) : undefined;
       this.menu.close();
       this.notices.clear();
-    }
-  }
-
-  /** Loads the preparation of photos while there is a network, because the user may pick one without. */
-  #preloadMedia(): void {
-    const { canSendFiles, state } = this.client;
-    if (!this.#hasRequestedMedia && canSendFiles && state === "connected" && hasFeature(this, "media")) {
-      this.#hasRequestedMedia = true;
-      // The check of a file tries again, and warns the user.
-      loadMedia().catch(() => {});
     }
   }
 

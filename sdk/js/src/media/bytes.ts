@@ -5,24 +5,38 @@ export type Bytes = Uint8Array<ArrayBuffer>;
 /** Real files need far fewer reads. A GIF needs the most: one for each 255 bytes. */
 const READS_LIMIT_COUNT = 1_000_000;
 const FILLER_BYTES = 1024 * 1024;
+/** Engines limit the number of a call's arguments. */
+const TEXT_STEP_BYTES = 8 * 1024;
+
+/** The part of Blob that reading needs. */
+export interface ByteSource {
+  readonly size: number;
+  slice(start: number, end: number): { arrayBuffer(): Promise<ArrayBuffer> };
+}
+
+/** A run of one byte. */
+export interface Filler {
+  length: number;
+  byte: number;
+}
 
 /** Replaces the bytes from `start` up to `end`. */
 export interface Edit {
   start: number;
   end: number;
-  parts: (Bytes | Blob)[];
+  parts: (Bytes | Filler)[];
 }
 
 export class FileWindow {
   readonly size: number;
-  readonly #file: Blob;
+  readonly #file: ByteSource;
   readonly #windowBytes: number;
   #start = 0;
   #bytes = new Uint8Array();
   #readsCount = 0;
 
   /** windowBytes: the least that one access to the file reads. */
-  constructor(file: Blob, windowBytes: number) {
+  constructor(file: ByteSource, windowBytes: number) {
     this.size = file.size;
     this.#file = file;
     this.#windowBytes = windowBytes;
@@ -31,7 +45,7 @@ export class FileWindow {
   async read(start: number, length: number): Promise<Bytes> {
     check(length >= 0 && start + length <= this.size && ++this.#readsCount <= READS_LIMIT_COUNT);
     if (start < this.#start || start + length > this.#start + this.#bytes.length) {
-      const part = this.#file.slice(start, start + Math.max(length, this.#windowBytes));
+      const part = this.#file.slice(start, Math.min(start + Math.max(length, this.#windowBytes), this.size));
       this.#bytes = new Uint8Array(await part.arrayBuffer());
       this.#start = start;
     }
@@ -67,7 +81,12 @@ export function writeNumber(value: number, length: number, isLittleEndian = fals
 
 /** Returns one character for each byte. */
 export function readText(bytes: Bytes, start = 0, length = bytes.length): string {
-  return bytes.subarray(start, start + length).reduce((text, byte) => text + String.fromCharCode(byte), "");
+  const part = bytes.subarray(start, start + length);
+  let text = "";
+  for (let from = 0; from < part.length; from += TEXT_STEP_BYTES) {
+    text += Reflect.apply(String.fromCharCode, undefined, part.subarray(from, from + TEXT_STEP_BYTES));
+  }
+  return text;
 }
 
 export function writeText(text: string): Bytes {
@@ -78,8 +97,8 @@ export function joinBytes(...parts: Bytes[]): Bytes {
   return Uint8Array.from(parts.flatMap((part) => [...part]));
 }
 
-/** Returns a run of one byte, which takes little memory however long it is. */
-export function createFiller(length: number, byte = 0): Blob {
+/** The result takes little memory however long it is. */
+function createFiller({ length, byte }: Filler): Blob {
   const block = new Blob([new Uint8Array(Math.min(length, FILLER_BYTES)).fill(byte)]);
   return new Blob(Array(Math.ceil(length / FILLER_BYTES)).fill(block)).slice(0, length);
 }
@@ -89,7 +108,7 @@ export function applyEdits(file: Blob, edits: Edit[]): Blob {
   const result: (Bytes | Blob)[] = [];
   let position = 0;
   for (const { start, end, parts } of [...edits].sort((one, other) => one.start - other.start)) {
-    result.push(file.slice(position, start), ...parts);
+    result.push(file.slice(position, start), ...parts.map((part) => ("byte" in part ? createFiller(part) : part)));
     position = end;
   }
   return edits.length > 0 ? new Blob([...result, file.slice(position)]) : file;

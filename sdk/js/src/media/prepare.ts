@@ -40,11 +40,14 @@ export const prepareMedia: Media["prepareMedia"] = (file, mode, options) => {
 
 async function prepare(original: File, mode: MediaMode, options: PrepareOptions): Promise<PreparedMedia> {
   const { mediaType, findings } = await inspectFile(original);
-  const type = chooseType(original.type, mediaType);
+  const type = mode === "clean" ? original.type : chooseType(original.type, mediaType);
   const isUnchanged = findings.edits.length === 0 && type === original.type;
   const file = isUnchanged ? original : new File([applyEdits(original, findings.edits)], original.name, { type });
   const kind = isPicture(mediaType) ? "picture" : "file";
   const cleaned: PreparedMedia = { file, kind, mayHavePosition: findings.mayKeepPosition };
+  if (mode === "clean") {
+    return cleaned;
+  }
   if (mediaType.startsWith("image/")) {
     return preparePicture(cleaned, findings, mode, options);
   }

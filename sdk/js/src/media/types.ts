@@ -1,7 +1,9 @@
 /** The interface of wukong-media.js. */
 
-/** "small" shrinks photos. "full" keeps all pixels. Both remove the metadata. */
-export type MediaMode = "small" | "full";
+import type { ByteSource } from "./bytes.js";
+
+/** "small" shrinks photos. "full" keeps all pixels. All remove the metadata, and "clean" does nothing else. */
+export type MediaMode = "small" | "full" | "clean";
 
 export interface PrepareOptions {
   wantsCover: boolean;
@@ -9,7 +11,7 @@ export interface PrepareOptions {
 }
 
 export interface PreparedMedia {
-  /** Its media type agrees with its bytes. A picture that has become a JPEG has that extension. */
+  /** Its media type agrees with its bytes, except with "clean". A picture that has become a JPEG has that extension. */
   file: File;
   /** "picture": all browsers draw this format. */
   kind: "picture" | "file";
@@ -30,4 +32,6 @@ export interface Media {
   prepareMedia(file: File, mode: MediaMode, options: PrepareOptions): Promise<PreparedMedia>;
   /** Tells without decoding whether a position may remain, and whether "small" differs from "full". Never rejects. */
   checkMedia(file: File): Promise<{ mayKeepPosition: boolean; mayShrink: boolean }>;
+  /** For React Native, which cannot write a cleaned file. Rejects if the file cannot be read. */
+  hasPosition(file: ByteSource, claimsMedia: boolean): Promise<boolean>;
 }

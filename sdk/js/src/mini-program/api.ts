@@ -41,7 +41,7 @@ interface UploadOptions extends Callbacks<Answer> {
 }
 
 interface FileSystemManager {
-  readFile: (options: { filePath: string } & Callbacks<{ data: unknown }>) => void;
+  readFile: (options: { filePath: string; position?: number; length?: number } & Callbacks<{ data: unknown }>) => void;
   getFileInfo?: (options: { filePath: string } & Callbacks<{ size: number }>) => void;
 }
 

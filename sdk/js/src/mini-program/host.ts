@@ -2,6 +2,8 @@
 import type { PickedFile } from "../client/picked-file.js";
 import type { Host, HostEvent, Socket, SocketListener } from "../client/platform/host.js";
 import type { Cancellation } from "../client/util.js";
+import { hasPosition } from "../media/position.js";
+import { claimsMedia } from "../media/signatures.js";
 import { type Answer, type Callbacks, type MiniProgramApi, type RequestOptions, toPromise } from "./api.js";
 
 /** WeChat allows 10 requests at once. Calls take up to 4 and a login 1, and the app needs some. */
@@ -27,6 +29,7 @@ export function createHost(api: MiniProgramApi): Host {
     },
     upload: (file, target, ...rest) => (target.fields ? postForm : putFile)(api, file, target, ...rest),
     readSize: (file, cancellation) => readSize(api, file.uri, cancellation),
+    findPosition: (file, cancellation) => findPosition(api, file as PickedFile, cancellation),
     watch: (listener) => watch(api, listener),
   };
 }
@@ -89,13 +92,15 @@ const putFile: Upload = async (api, file, { uploadUrl, headers = {} }, cancellat
   return (await request(api, { url: uploadUrl, method: "PUT", header: headers, data }, cancellation)).statusCode;
 };
 
-async function readFile(api: MiniProgramApi, filePath: string, cancellation: Cancellation) {
+/** range: the part to read. Some platforms ignore it, and return the whole file. */
+async function readFile(api: MiniProgramApi, filePath: string, cancellation: Cancellation, range = {}) {
   if (WEB_ADDRESS.test(filePath)) {
     const answer = await request(api, { url: filePath, method: "GET", responseType: "arraybuffer" }, cancellation);
     return answer.data as ArrayBuffer;
   }
   const files = api.getFileSystemManager?.();
-  const read = files && (await toPromise<{ data: unknown }>((callbacks) => files.readFile({ filePath, ...callbacks })));
+  const read =
+    files && (await toPromise<{ data: unknown }>((callbacks) => files.readFile({ filePath, ...range, ...callbacks })));
   return read?.data as ArrayBuffer | undefined;
 }
 
@@ -108,6 +113,31 @@ async function readSize(api: MiniProgramApi, filePath: string, cancellation: Can
   return (
     getFileInfo && (await toPromise<{ size: number }>((callbacks) => getFileInfo({ filePath, ...callbacks }))).size
   );
+}
+
+async function findPosition(api: MiniProgramApi, file: PickedFile, cancellation: Cancellation) {
+  const filePath = file.uri;
+  try {
+    const measured = WEB_ADDRESS.test(filePath)
+      ? undefined
+      : await readSize(api, filePath, cancellation).catch(() => 0);
+    let whole = measured ? undefined : await readFile(api, filePath, cancellation);
+    const size = measured || whole?.byteLength;
+    if (size === undefined) {
+      return undefined;
+    }
+    const read = async (position: number, end: number) => {
+      cancellation.throwIfCancelled();
+      const range = { position, length: end - position };
+      const part = whole ?? ((await readFile(api, filePath, cancellation, range)) as ArrayBuffer);
+      whole = part.byteLength === size ? part : undefined;
+      return whole?.slice(position, end) ?? part;
+    };
+    const slice = (start: number, end: number) => ({ arrayBuffer: () => read(start, end) });
+    return (await hasPosition({ size, slice }, claimsMedia(file))) ? "position" : "none";
+  } catch (error) {
+    return MISSING_FILE_TEXT.test(String(error)) ? "missing" : undefined;
+  }
 }
 
 function watch(api: MiniProgramApi, listener: (event: HostEvent) => void): () => void {

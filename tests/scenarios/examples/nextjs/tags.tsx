@@ -5,7 +5,7 @@ import type {} from "wukong-im-client/jsx";
 
 export const right = [
   <wukong-chat key="a" id="a" class="wide" style={{ height: 400 }} lang="zh" channel="lunch" channel-type={2} />,
-  <wukong-inbox ref={createRef<WukongInboxElement>()} channel={null} channel-type="2" features="media" markdown="bots">
+  <wukong-inbox ref={createRef<WukongInboxElement>()} channel={null} channel-type="2" features="voice" markdown="bots">
     <button type="button" slot="actions" />
   </wukong-inbox>,
   <wukong-chat ref={(element) => element?.refreshMembers()} channel={undefined} />,

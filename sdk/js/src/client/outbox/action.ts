@@ -54,8 +54,8 @@ export interface Sending {
    */
   preparation?: "small" | "full" | "done" | undefined;
   /**
-   * With `preparation`: the user sent the file before anybody knew whether it keeps its position. If it does, the message
-   * fails with "missing", and a retry counts as "given". Version 0.9 ignores this, so its tabs never get the original.
+   * With `file`: whether it may be sent with its position. With "given" and no `preparation`, its bytes stay as they are.
+   * Version 0.9 ignores this, so its tabs never get the original.
    */
   consent?: "missing" | "given" | undefined;
   /** With `file`: its sender had no option `upload`. Other files must not get into the server's store, which has no logins. */

@@ -2,7 +2,7 @@
 import { IMAGE } from "../../file-content.js";
 import type { Chat } from "../chats/chat.js";
 import type { Connection } from "../connection.js";
-import { type ClientErrorCode, errorCode } from "../error-code.js";
+import type { ClientErrorCode } from "../error-code.js";
 import { BackendError, giveUp } from "../errors.js";
 import type { LocalCover } from "../files/local-covers.js";
 import { isFileAddress } from "../files/server-files.js";
@@ -12,7 +12,7 @@ import type { PickedFile } from "../picked-file.js";
 import { createLocalUrl, revokeLocalUrl } from "../platform/web-extras.js";
 import { Backoff, Timer } from "../util.js";
 import type { Action, Change, Origin, Sending } from "./action.js";
-import type { CheckResult, Sent } from "./sending.js";
+import type { Sent } from "./sending.js";
 import type { ServerUpload } from "./server-upload.js";
 
 /** After this time, an action has waited although the connection never closed. */
@@ -64,8 +64,6 @@ export class Item {
   notBeforeMs = 0;
   /** A file that is still to be prepared. It may have a position, so it is never uploaded. */
   original: File | undefined;
-  /** The preparation waits for it. It does not survive a reload, unlike the action's `consent`. */
-  check: Promise<CheckResult> | undefined;
   file: File | PickedFile | undefined;
   cover: File | undefined;
   /** Only this tab has the bytes of the file. */
@@ -249,10 +247,9 @@ export class Item {
   }
 
   /** From failed to waiting, as if the user had acted now. */
-  retry(origin: Origin, hasWaited: boolean): void {
-    const consent = errorCode(this.error) === "may_have_position" && ({ consent: "given" } as const);
+  retry(origin: Origin & Pick<Sending, "consent">, hasWaited: boolean): void {
     this.#enter({ name: "waiting" });
-    this.action = { ...this.action, ...origin, ...consent, failure: undefined };
+    this.action = { ...this.action, ...origin, failure: undefined };
     this.forgetFailures();
     this.#hasWaited = hasWaited;
     this.serverUpload = undefined;

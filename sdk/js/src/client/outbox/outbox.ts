@@ -44,7 +44,7 @@ export class Outbox {
     channelType: number,
     content: unknown,
     options: SendOptions = {},
-    { file, media, check, quotedNo }: Prerequisites = {},
+    { file, media, hasConsent, quotedNo }: Prerequisites = {},
   ): Promise<Sent> {
     const { noPersist, syncOnce } = options;
     const clientMsgNo = options.clientMsgNo || createRandomId();
@@ -53,13 +53,14 @@ export class Outbox {
       if (this.#items.messagesCount >= MESSAGES_LIMIT_COUNT) {
         throw giveUp("limit_reached", "too many messages are waiting to be sent; try again later");
       }
+      const canPrepare = file && !("uri" in file) && this.#context.host.prepareFile;
       const sending: Sending = {
         name: "send",
         clientMsgNo,
         payload: toPayload(content),
         file: file && ("uri" in file ? { ...file } : { name: file.name, type: file.type }),
-        ...(media && file && !("uri" in file) && this.#context.host.prepareFile && { preparation: media }),
-        ...(check && { consent: "missing" }),
+        ...(canPrepare && media && media !== "original" && { preparation: media }),
+        ...(file && { consent: hasConsent || media === "original" ? "given" : "missing" }),
         quotedNo,
         ...(noPersist && { noPersist: true }),
         ...(syncOnce && { syncOnce: true }),
@@ -70,7 +71,6 @@ export class Outbox {
       }
       if (sending.preparation) {
         item.original = file as File;
-        item.check = check;
       } else if (file) {
         item.setFile(file);
       }
@@ -78,15 +78,15 @@ export class Outbox {
     });
   }
 
-  /** The message counts as new, so it follows those that wait. */
-  retry(chat: Chat, clientMsgNo: string): Promise<Sent> {
+  /** The message counts as new, so it follows those that wait. hasConsent: its file may keep its position. */
+  retry(chat: Chat, clientMsgNo: string, hasConsent = false): Promise<Sent> {
     return this.#allowUnhandled(() => {
       const item = this.#find(chat, clientMsgNo).find((each) => each.error);
       if (!item) {
         throw new TypeError("only a message that failed to send can be retried");
       }
       const origin = this.#items.createOrigin(this.#items.findQueue(item.action), chat);
-      item.retry(origin, !this.#context.connection.isLoggedIn);
+      item.retry({ ...origin, ...(hasConsent && { consent: "given" }) }, !this.#context.connection.isLoggedIn);
       chat.store.hideOutgoing(clientMsgNo);
       return item;
     });

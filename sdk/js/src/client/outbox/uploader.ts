@@ -1,20 +1,21 @@
 /** The two steps of a message's file before its message is sent: its preparation and its upload. */
-import { describeFile, findMediaType, IMAGE, isVague, toSeconds } from "../../file-content.js";
+import { describeFile, toSeconds } from "../../file-content.js";
 import type { PreparedMedia } from "../../media/types.js";
 import type { Chat } from "../chats/chat.js";
 import { withCode } from "../error-code.js";
-import { BackendError, giveUp, toError } from "../errors.js";
+import { giveUp } from "../errors.js";
 import { decode, toPayload } from "../payload.js";
 import type { PickedFile } from "../picked-file.js";
-import { createFile, isUnreadable, readPictureType } from "../platform/web-extras.js";
+import { createFile, isUnreadable } from "../platform/web-extras.js";
 import { Cancellation, Limiter } from "../util.js";
 import { COVER } from "./action.js";
 import type { ActionRegistry, OutboxContext } from "./action-registry.js";
 import type { Attempt, Item, MessageItem } from "./item.js";
 import { findOriginalPart } from "./outbox-storage.js";
+import { inspectFile, prepareFile } from "./preparation.js";
 import { ServerUpload } from "./server-upload.js";
 import type { TabCoordinator } from "./tab-coordinator.js";
-import { measureImage, type Upload, type UploadResult, uploadFile } from "./upload.js";
+import { type Upload, type UploadResult, uploadFile } from "./upload.js";
 
 export class Uploader {
   #context: OutboxContext;
@@ -53,17 +54,18 @@ export class Uploader {
   async prepare(item: MessageItem, attempt: Attempt): Promise<void> {
     const cancellation = new Cancellation();
     attempt.cancel = () => cancellation.cancel();
-    const prepared = await this.#prepareOriginal(item, cancellation);
+    const original = (await checkFile(await this.#coordinator.loadOriginal(item))) as File;
+    const { preparation, consent } = item.action;
+    const options = {
+      mode: preparation === "full" ? "full" : "small",
+      wantsCover: this.isForServer(item),
+      consent,
+    } as const;
+    const prepared = await prepareFile(this.#context.host, original, options, cancellation);
     if (item.attempt !== attempt) {
       return;
     }
     const { file, kind, cover, width, height, second, failure } = prepared;
-    if (prepared.mayHavePosition && item.action.consent === "missing") {
-      throw giveUp(
-        "may_have_position",
-        "the file was not sent, because it may contain a GPS location that cannot be removed; call retry() to send it anyway",
-      );
-    }
     if (failure) {
       this.#context.emit("error", describeFailure(item, file, failure));
     }
@@ -96,26 +98,6 @@ export class Uploader {
     this.#items.advance(item);
   }
 
-  async #prepareOriginal(item: MessageItem, cancellation: Cancellation): Promise<PreparedMedia> {
-    const check = await item.check;
-    const original = (await checkFile(await this.#coordinator.loadOriginal(item))) as File;
-    if (check?.skipsPreparation) {
-      return { file: original, kind: "file", mayHavePosition: false };
-    }
-    cancellation.throwIfCancelled();
-    const mode = item.action.preparation === "full" ? "full" : "small";
-    const prepared = await this.#context.host
-      .prepareFile?.(original, mode, this.isForServer(item), cancellation)
-      .catch((error) => {
-        // Browsers don't tell a missing network from a missing file.
-        throw new BackendError(toError(error).message, 0, "upload_failed");
-      });
-    if (!prepared) {
-      throw giveUp("upload_failed", "this platform cannot process the photo or video before the upload");
-    }
-    return prepared;
-  }
-
   /** Uploads the file and its cover, and stores the message with their URLs. */
   async upload(item: MessageItem, attempt: Attempt): Promise<void> {
     const cancellation = new Cancellation();
@@ -127,13 +109,16 @@ export class Uploader {
     };
     attempt.cancel = () => cancellation.cancel();
     await this.#coordinator.loadFile(item);
-    const { file, fields } = await inspectFile(item, await checkFile(item.file));
+    const given = { file: await checkFile(item.file), cancellation, onProgress: showProgress };
+    const { file, fields } = item.action.preparation
+      ? { file: given.file, fields: undefined }
+      : await inspectFile(this.#context.host, item.action, given);
     if (item.attempt !== attempt) {
       return;
     }
     addFields(item, fields);
     showProgress(0);
-    const upload = { file, cancellation, onProgress: showProgress };
+    const upload = { ...given, file };
     const result = await this.#transfers.run(false, () => this.#transfer(item, upload));
     showProgress(1);
     await this.#onUploaded(item, attempt, result);
@@ -192,16 +177,6 @@ async function checkFile(file: File | PickedFile | undefined): Promise<File | Pi
     throw giveUp("file_lost", "the file cannot be read; attach it again");
   }
   return file;
-}
-
-/** Returns the file with its media type, and the fields of the content that only its bytes give. */
-async function inspectFile({ action }: MessageItem, given: File | PickedFile) {
-  if (action.preparation) {
-    return { file: given, fields: undefined };
-  }
-  const type = !("uri" in given) && isVague(findMediaType(given)) ? await readPictureType(given) : undefined;
-  const file = (type && createFile(given as File, given.name, type)) || given;
-  return { file, fields: { ...(type && { type: IMAGE, media_type: undefined }), ...(await measureImage(file)) } };
 }
 
 function addFields({ action }: MessageItem, fields: object | undefined): void {

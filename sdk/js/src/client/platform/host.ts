@@ -59,13 +59,18 @@ export interface Host {
   ): Promise<number | "unreadable">;
   /** @internal Resolves to the size in bytes. Rejects, or resolves to undefined, if the platform cannot tell. */
   readSize(file: PickedFile, cancellation: Cancellation): Promise<number | undefined>;
-  /** @internal Carries out the option `media`. Rejects if it is cancelled, or if its code cannot be loaded. */
+  /** @internal Removes the metadata. Rejects if it is cancelled, or if its code cannot be loaded. */
   prepareFile?(
     file: File,
     mode: MediaMode,
     wantsCover: boolean,
     cancellation: Cancellation,
   ): Promise<PreparedMedia | undefined>;
+  /** @internal For platforms without `prepareFile`. Resolves to undefined if the platform cannot read the file. */
+  findPosition?(
+    file: File | PickedFile,
+    cancellation: Cancellation,
+  ): Promise<"position" | "none" | "missing" | undefined>;
   /** @internal Returns a function that removes the listener. */
   watch(listener: (event: HostEvent) => void): () => void;
 }

@@ -1,4 +1,8 @@
 /** The features of browsers that the client uses if they exist. Each function gives undefined otherwise. */
+
+import { isVague } from "../../file-content.js";
+import { findFormat, HEAD_BYTES } from "../../media/signatures.js";
+import type { PickedFile } from "../picked-file.js";
 import type { OutboxStorage } from "../storage/storage.js";
 import { tryOptional } from "./failures.js";
 
@@ -82,15 +86,23 @@ export async function isUnreadable(file: File): Promise<boolean> {
   }
 }
 
-/** Returns the media type of a JPEG, PNG, GIF or WebP file by its first bytes. */
-export async function readPictureType(file: File): Promise<string | undefined> {
+/** Tells by a file's first bytes whether its format can hold a position, and the type of a JPEG, PNG, GIF or WebP file. */
+export async function readFormat(file: File): Promise<{ mayHaveMetadata: boolean; pictureType?: string }> {
   try {
-    const start = String.fromCharCode(...new Uint8Array(await file.slice(0, 12).arrayBuffer()));
-    const signatures = { jpeg: /^\xff\xd8\xff/, png: /^\x89PNG\r\n/, gif: /^GIF8[79]a/, webp: /^RIFF[\s\S]{4}WEBP/ };
-    const format = Object.entries(signatures).find(([, signature]) => signature.test(start))?.[0];
-    return format && `image/${format}`;
+    const head = new Uint8Array(await file.slice(0, HEAD_BYTES).arrayBuffer());
+    const [type, layout = "none"] = findFormat(head, file.size);
+    return { mayHaveMetadata: layout !== "none", ...(type === `image/${layout}` && { pictureType: type }) };
   } catch {
     // React Native lacks the method.
+    return { mayHaveMetadata: isVague(file.type) };
+  }
+}
+
+export async function readPickedFile({ uri, name, type }: PickedFile): Promise<File | undefined> {
+  try {
+    return createFile(await (await fetch(uri)).blob(), name, type);
+  } catch {
+    // The URL is revoked, or only the app can read it.
     return undefined;
   }
 }

@@ -4,14 +4,11 @@ import type { Media } from "../../media/types.js";
 let failuresCount = 0;
 
 /**
- * Resolves to undefined in React Native and mini programs, which send files as they are.
+ * Resolves to undefined in the builds for mini programs, which lack the code.
  *
  * Rejects if the code cannot be loaded, as without a network. The next call tries again.
  */
 export async function loadMedia(): Promise<Media | undefined> {
-  if (typeof Blob === "undefined" || (typeof navigator !== "undefined" && navigator.product === "ReactNative")) {
-    return undefined;
-  }
   try {
     // Metro accepts only a literal path, and no `import.meta`.
     return findLoaded() ?? (await import("../../wukong-media.js"));

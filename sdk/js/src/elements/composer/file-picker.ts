@@ -1,6 +1,6 @@
 /** The files of a draft. The user picks, pastes or drops them, and can remove them before sending. */
 import type { Chat } from "../../wukong-client.js";
-import { type Context, hasFeature } from "../context.js";
+import type { Context } from "../context.js";
 import { drawIconButton } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
@@ -66,6 +66,7 @@ export class FilePicker {
     const consent = () => {
       for (const file of files) {
         file.needsConsent = false;
+        file.hasConsent = true;
       }
       submit();
       this.#context.focusChat();
@@ -104,30 +105,24 @@ export class FilePicker {
     }
     event.preventDefault();
     const draft = this.#draft;
-    const isPrepared = hasFeature(this.#context, "media");
-    const files = [...added].map((file) => createDraftFile(file, isPrepared));
+    const files = [...added].map((file) => createDraftFile(file, true));
     draft.problem = undefined;
     // Only the check tells whether a photo will shrink below the limit.
-    const refused = isPrepared && !draft.isFullSize ? [] : this.#reportTooLarge(files);
+    const refused = draft.isFullSize ? this.#reportTooLarge(files) : [];
     const fitting = files.filter((each) => !refused.includes(each));
     const accepted = fitting.slice(0, Math.max(FILES_LIMIT_COUNT - draft.files.length, 0));
     if (accepted.length < fitting.length) {
       this.#context.notices.confirm("tooManyFiles");
     }
     draft.files.push(...accepted);
-    if (isPrepared) {
-      const checking = this.#check(accepted);
-      for (const file of accepted) {
-        file.check = checking.then(() => ({ skipsPreparation: !file.isPrepared && !file.needsConsent }));
-      }
-    }
+    void this.#check(accepted);
     this.#context.focus("textarea");
   }
 
   async #check(files: DraftFile[]): Promise<void> {
-    const results = await Promise.all(files.map((each) => checkFile(each.file)));
+    const results = await Promise.all(files.map((each) => checkFile(this.#context.client, each.file)));
     for (const [index, file] of files.entries()) {
-      Object.assign(file, results[index]);
+      Object.assign(file, results[index], { isChecking: false });
     }
     const draft = this.#draft;
     // The outbox applies the limit to the files that it has.

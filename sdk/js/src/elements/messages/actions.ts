@@ -77,16 +77,16 @@ export class MessageActions {
 
   drawFailure(message: Message, mayRetry: boolean): VNode {
     const { words } = this.#context;
+    const needsConsent = errorCode(message.error) === "may_have_position";
     // A message that fails again shows its new error.
-    const retry = () => this.#chat.retry(message).catch(() => {});
+    const retry = () => (needsConsent ? this.#chat.sendAnyway(message) : this.#chat.retry(message)).catch(() => {});
     const edit = () => this.#composer.begin({ edited: message });
-    const retryText = errorCode(message.error) === "may_have_position" ? "sendAnyway" : "retry";
     return h(
       "p.outcome.bad",
       {},
       h("span", { role: "alert" }, words.get("notSentBecause", { reason: words.describeError(message.error) })),
       this.#composer.mayEdit(message) && h("button.pill", { key: "edit", onclick: edit }, words.get("edit")),
-      mayRetry && h("button.pill", { onclick: retry }, words.get(retryText)),
+      mayRetry && h("button.pill", { onclick: retry }, words.get(needsConsent ? "sendAnyway" : "retry")),
       isAllowedOn(this.#context, "discard", this.#chat, message) &&
         h("button.pill", { onclick: () => this.#chat.discard(message) }, words.get("discard")),
     );

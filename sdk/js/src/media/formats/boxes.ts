@@ -1,5 +1,5 @@
 /** The boxes of MP4, QuickTime, HEIC and AVIF. Their tables have offsets into the file, so no edit may move a byte. */
-import { check, createFiller, type FileWindow, readNumber, readText, writeText } from "../bytes.js";
+import { check, type FileWindow, readNumber, readText, writeText } from "../bytes.js";
 import type { Findings } from "../findings.js";
 
 const PADDING_LIMIT_BYTES = 1024 * 1024;
@@ -36,5 +36,5 @@ export async function* readBoxes(file: FileWindow, from: number, to: number): As
 /** Turns a box into an empty one of the same size, which readers skip. */
 export function blankBox(findings: Findings, { start, bodyStart, end }: Box): void {
   findings.replace(start + 4, start + 8, writeText("free"));
-  findings.replace(bodyStart, end, createFiller(end - bodyStart));
+  findings.replace(bodyStart, end, { length: end - bodyStart, byte: 0 });
 }

@@ -1,5 +1,5 @@
 /** HEIC and AVIF: overwrites the items with EXIF and XMP in place. The box `meta` stays, because it describes the picture. */
-import { type Bytes, check, createFiller, type FileWindow, readNumber, readText, writeText } from "../bytes.js";
+import { type Bytes, check, type FileWindow, joinBytes, readNumber, readText, writeText } from "../bytes.js";
 import type { Findings, Parser } from "../findings.js";
 import { type Box, blankBox, type Range, readBoxes } from "./boxes.js";
 import { readOrientation, writeOrientation } from "./exif.js";
@@ -114,17 +114,17 @@ function readExtents(table: Bytes, idat: Box | undefined, fileBytes: number): Ex
 async function blankItem(file: FileWindow, findings: Findings, kind: MetadataKind, extents: Extent[]): Promise<void> {
   const [first] = extents;
   check(first);
-  const length = extents.reduce((sum, { start, end }) => sum + end - start, 0);
-  let content = new Blob([writeText(EMPTY_XMP), createFiller(length, SPACE)]);
+  let content = writeText(EMPTY_XMP);
   if (kind === "exif") {
     // The item begins with the number of bytes before the TIFF header.
     const old = await file.read(first.start, Math.min(first.end - first.start, TABLE_LIMIT_BYTES));
     const tiffStart = 4 + readNumber(old, 0, 4);
     const prefix = tiffStart === 10 ? old.slice(0, tiffStart) : new Uint8Array(4);
-    content = new Blob([prefix, writeOrientation(readOrientation(old.subarray(tiffStart))), createFiller(length)]);
+    content = joinBytes(prefix, writeOrientation(readOrientation(old.subarray(tiffStart))));
   }
   for (const { start, end } of extents) {
-    findings.replace(start, end, content.slice(0, end - start));
+    const part = content.slice(0, end - start);
+    findings.replace(start, end, part, { length: end - start - part.length, byte: kind === "xmp" ? SPACE : 0 });
     content = content.slice(end - start);
   }
 }

@@ -12,14 +12,14 @@ const TRACKS = 0x1654ae6b;
 /** Drones write their way into subtitles. */
 const SUBTITLES_CODEC = /S_TEXT\/|D_WEBVTT\//;
 
-function showsPosition(bytes: Bytes): boolean {
+export function showsPosition(text: string): boolean {
   // Without its zero bytes, UTF-16 reads like ASCII.
-  return POSITION.test(readText(bytes.filter(Boolean)));
+  return POSITION.test(text.replace(/\0/g, ""));
 }
 
 /** For formats that have their tags at the beginning. */
 export const searchFirstTags: Parser = async (file, findings) => {
-  findings.mayKeepPosition = showsPosition(await file.readUpTo(0, FIRST_TAGS_BYTES));
+  findings.mayKeepPosition = showsPosition(readText(await file.readUpTo(0, FIRST_TAGS_BYTES)));
 };
 
 /** Matroska and WebM may have their tags anywhere between the clusters of frames. */
@@ -43,7 +43,7 @@ export const searchMatroskaTags: Parser = async (file, findings) => {
     const length = readNumber(size, 0, sizeBytes);
     if (id === TAGS) {
       check(length <= TAGS_LIMIT_BYTES);
-      findings.mayKeepPosition ||= showsPosition(await file.read(start, length));
+      findings.mayKeepPosition ||= showsPosition(readText(await file.read(start, length)));
     } else if (id === TRACKS) {
       const tracks = await file.read(start, Math.min(length, TAGS_LIMIT_BYTES));
       findings.mayKeepPosition ||= SUBTITLES_CODEC.test(readText(tracks));
