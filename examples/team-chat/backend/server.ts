@@ -61,7 +61,11 @@ app.post("/api/login", async (request, response) => {
   const uid = readName(request);
   for (const channel of team.channels) {
     await setUpChannel(channel);
-    await wukong.channelSubscriberAdd({ channel_id: channel.id, channel_type: GROUP, subscribers: [uid] });
+    const where = { channel_id: channel.id, channel_type: GROUP };
+    if ((await wukong.getChannelBlacklist(where)).some((each) => each.uid === uid)) {
+      continue;
+    }
+    await wukong.channelSubscriberAdd({ ...where, subscribers: [uid] });
     if (uid === team.moderator) {
       await wukong.channelModeratorAdd({ channel_id: channel.id, uids: [uid] });
     }
@@ -94,7 +98,10 @@ app.post("/api/channels", async (request, response) => {
 });
 
 app.post("/api/members/add", async (request, response) => {
-  await wukong.channelSubscriberAdd({ ...(await readOwnChannel(request)), subscribers: [readName(request)] });
+  const channel = await readOwnChannel(request);
+  const uids = [readName(request)];
+  await wukong.channelBlacklistRemove({ ...channel, uids });
+  await wukong.channelSubscriberAdd({ ...channel, subscribers: uids });
   response.json({});
 });
 
@@ -106,6 +113,8 @@ app.post("/api/members/remove", async (request, response) => {
     if (!moderators.includes(uid) || moderators.includes(member)) {
       throw new Refusal(403, "Only moderators remove members, and not other moderators.");
     }
+    // The denylist records the removal, so that the next login doesn't undo it.
+    await wukong.channelBlacklistAdd({ ...channel, uids: [member] });
   }
   await wukong.channelSubscriberRemove({ ...channel, subscribers: [member] });
   response.json({});

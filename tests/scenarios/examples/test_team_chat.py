@@ -154,6 +154,16 @@ async def test_members_add_others_and_leave_but_only_moderators_remove_others(ap
         assert await admin.subscribers(channel) == ["bob"]
 
 
+async def test_a_login_does_not_undo_a_removal_but_an_invitation_does(app: App) -> None:
+    async with user(app, "alice") as alice, user(app, "bob") as bob, AdminClient(app.server.http_url, TOKEN) as admin:
+        await post(alice, "members/remove", channel="general", uid="bob")
+        await post(bob, "login", name="bob")
+        assert "bob" not in await admin.subscribers("general")
+        await post(alice, "members/add", channel="general", name="bob")
+        assert "bob" in await admin.subscribers("general")
+        assert await admin.blacklist("general", GROUP) == []
+
+
 def store_old_picture(app: App) -> None:
     """Put a picture into the folder, as the back end of 0.7 did."""
     headers = {"Content-Type": "image/png", "Content-Disposition": "inline; filename*=UTF-8''old.png"}
