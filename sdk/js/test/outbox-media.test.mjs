@@ -201,7 +201,7 @@ mediaTest("a file that may keep its position needs consent, and a tab of 0.9 can
   await preparations[2].finish({ mayHavePosition: true });
   assert.deepEqual([errorCode(chat.lastMessage.error), puts], ["may_have_position", []]);
 
-  chat.sendAnyway(chat.lastMessage);
+  chat.retry(chat.lastMessage, { media: "original" });
   await world.pass(100);
   await preparations[3].finish({ mayHavePosition: true });
   await answerAll();

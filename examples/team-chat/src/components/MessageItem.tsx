@@ -1,6 +1,6 @@
 import { Check, CheckCheck, CircleAlert, Clock, Flag, Pencil, Pin, PinOff, Reply, Trash2 } from "lucide-react";
 import { type FocusEvent, type MouseEvent, useEffect, useRef } from "react";
-import { type Chat, type Message, PERSON, Refused } from "wukong-im-client";
+import { type Chat, errorCode, type Message, PERSON, Refused } from "wukong-im-client";
 import { useClient } from "../client";
 import { describeQuote, formatTime, nameOf, SYSTEM, toSafeName } from "../format";
 import { Attachment } from "./Attachment";
@@ -120,11 +120,13 @@ const DENIED = 4;
 function Delivery({ chat, message }: MessageProps) {
   if (message.state === "failed") {
     const isBlocked = chat.type === PERSON && message.error instanceof Refused && message.error.code === DENIED;
+    const needsConsent = errorCode(message.error) === "may_have_position";
+    const reason = needsConsent ? "the file may reveal where it was taken" : message.error?.message;
     return (
       <p className="delivery" role="alert">
-        <CircleAlert /> Not sent: {isBlocked ? "this user takes no messages from you" : message.error?.message}
-        <button type="button" onClick={() => chat.retry(message)}>
-          Retry
+        <CircleAlert /> Not sent: {isBlocked ? "this user takes no messages from you" : reason}
+        <button type="button" onClick={() => chat.retry(message, needsConsent ? { media: "original" } : {})}>
+          {needsConsent ? "Send anyway" : "Retry"}
         </button>
         <button type="button" onClick={() => chat.discard(message)}>
           Discard

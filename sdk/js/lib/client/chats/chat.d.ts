@@ -87,8 +87,10 @@ export declare class Chat {
     send(content: Content, options?: SendOptions & ReplyOption): Promise<Sent>;
     /** Uploads a picture or another file, to the server or with the option `upload`, and sends it. Its message has `progress`. */
     sendFile(file: File | PickedFile, options?: FileOptions & ReplyOption): Promise<Sent>;
-    /** Sends a failed message again. */
-    retry({ clientMsgNo }: Message): Promise<Sent>;
+    /** Sends a failed message again. With `media: "original"`, its file may keep its GPS location. */
+    retry({ clientMsgNo }: Message, { media }?: {
+        media?: "original" | undefined;
+    }): Promise<Sent>;
     /** Removes a message that is not stored, and ends its upload. If it is already on its way, it may still arrive. */
     discard({ clientMsgNo }: Message): void;
     /** The uids of the other users who are typing, and of the bots that are thinking. */

@@ -79,7 +79,7 @@ export class Outbox {
   }
 
   /** The message counts as new, so it follows those that wait. hasConsent: its file may keep its position. */
-  retry(chat: Chat, clientMsgNo: string, hasConsent = false): Promise<Sent> {
+  retry(chat: Chat, clientMsgNo: string, hasConsent: boolean): Promise<Sent> {
     return this.#allowUnhandled(() => {
       const item = this.#find(chat, clientMsgNo).find((each) => each.error);
       if (!item) {

@@ -13,7 +13,7 @@ import { measureImage, runStep, type Upload } from "./upload.js";
 const UNREADABLE = "the file cannot be read; attach it again";
 
 function refuse(reason: string): Error {
-  const advice = 'to send it anyway, pass { media: "original" } to sendFile';
+  const advice = 'to send it anyway, pass { media: "original" } to sendFile or retry';
   return giveUp("may_have_position", `the file was not sent, because ${reason}; ${advice}`);
 }
 

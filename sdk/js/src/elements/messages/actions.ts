@@ -79,7 +79,7 @@ export class MessageActions {
     const { words } = this.#context;
     const needsConsent = errorCode(message.error) === "may_have_position";
     // A message that fails again shows its new error.
-    const retry = () => (needsConsent ? this.#chat.sendAnyway(message) : this.#chat.retry(message)).catch(() => {});
+    const retry = () => this.#chat.retry(message, needsConsent ? { media: "original" } : {}).catch(() => {});
     const edit = () => this.#composer.begin({ edited: message });
     return h(
       "p.outcome.bad",
