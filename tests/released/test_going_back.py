@@ -179,7 +179,6 @@ async def test_both_versions_take_turns_with_a_data_directory_its_search_index_a
     server.program = released
     with started(server):
         await send_menu(server, 1)
-    (marker := server.data_dir / "search/not rebuilt").touch()
 
     # The kills leave entries in the log that the other version must apply.
     for number, program in enumerate((ROOT, released, ROOT), start=2):
@@ -189,7 +188,6 @@ async def test_both_versions_take_turns_with_a_data_directory_its_search_index_a
             await send_menu(server, number)
         finally:
             server.kill()
-    assert marker.exists()
     assert server.complaints() == []
 
 

@@ -1,4 +1,4 @@
-"""After an upgrade, a node keeps the search index of 0.9, and replaces that of older versions."""
+"""After an upgrade, a node rebuilds a search index that lacks some texts."""
 
 import json
 from pathlib import Path
@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from tests.scenarios.backups import started, wukong
-from tests.support.file_search import find_in_files
 from tests.support.http import Api, open_api
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
@@ -43,30 +42,17 @@ async def test_the_names_of_earlier_files_are_found_until_their_messages_are_era
             assert await find(api, "invoice") == [2]
 
 
-async def test_the_index_of_0_9_is_kept_and_a_purge_removes_what_that_version_has_missed(tmp_path: Path) -> None:
+async def test_the_texts_that_0_16_has_skipped_are_found(tmp_path: Path) -> None:
     server = ServerProcess(tmp_path, {"wukong": {"slotCount": 2}})
-    server.program, index = released_program("0.9"), server.data_dir / "search"
+    server.program = released_program("0.16")
     with started(server):
         async with open_api(server.http_url) as api:
             await api.post("/channel", {**CHAT, "subscribers": ["ann"]})
-            for text in ("paid quokka", "paid"):
+            for text in ("paid", "a " * 20_000 + "paid", "paid" + " a" * 40_000, "paid \ud83d"):
                 await api.send("ann", "office", json.dumps({"type": 1, "content": text}).encode())
-            assert await find(api, "paid") == [2, 1]
-    # The index misses a deletion by retention, and its checkpoint moves past that.
-    index.rename(tmp_path / "index")
-    with started(server):
-        async with open_api(server.http_url) as api:
-            await api.post("/retention/set", {**CHAT, "count": 1})
-            assert (await api.post("/retention/run", {}))["retired"] == 1
-    (tmp_path / "index").rename(index)
-    (marker := index / "not rebuilt").touch()
+            assert await find(api, "paid") == [1]
 
     server.program = ROOT
     with started(server):
         async with open_api(server.http_url) as api:
-            first = await api.get("/message/search?text=paid&uid=ann")
-            assert ([each["message_seq"] for each in first["messages"]], first["cursor"]) == ([2], "")
-            assert find_in_files(index, ["quokka"])
-            await wukong("purge", "--yes", "--api", server.http_url)
-            assert not find_in_files(index, ["quokka"])
-    assert marker.exists()
+            assert await find(api, "paid") == [4, 3, 2, 1]

@@ -6,7 +6,7 @@ import unicodedata
 import pytest
 
 from wukong.search.message_text import searchable_text
-from wukong.search.tokenizer import TEXT_LIMIT_CHARS, parse_query
+from wukong.search.tokenizer import SECTION_CHARS, parse_query
 
 
 def finds(words: str, payload: object) -> bool:
@@ -40,7 +40,6 @@ def test_a_file_is_found_by_the_words_of_its_name(kind: int, form: str, name: st
 def test_a_name_and_a_caption_are_found_together_but_do_not_join() -> None:
     assert finds("paid invoice", {"type": 8, "name": "invoice", "content": "paid"})
     assert not finds("发票", {"type": 8, "name": "发", "content": "票"})
-    assert finds("invoice", {"type": 8, "name": "invoice", "content": "a " * TEXT_LIMIT_CHARS})
     assert finds("invoice", {"type": 8, "name": "invoice", "content": None})
 
 
@@ -57,3 +56,18 @@ def test_the_url_and_a_quoted_file_are_not_found() -> None:
 @pytest.mark.parametrize("field", [b'"name": 5', b'"name": 1e999', b'"name": null', b'"type": 1e999', b'"type": {}'])
 def test_no_value_of_another_field_hides_the_content(field: bytes) -> None:
     assert finds("noon", b'{"content": "noon", "type": 8, %s}' % field)
+
+
+@pytest.mark.parametrize("half", [rb"\ud83d", rb"\uDE00", rb"\ud83d\ud83d", rb"\\ud83d\ude00", b"\xf0\x9f"])
+def test_half_an_emoji_hides_nothing(half: bytes) -> None:
+    payload = rb' {"type": 8, "name": "menu%b", "content": "\ud83d\ude00 %b noon", "more": "%b"}' % (half, half, half)
+    assert finds("menu noon 😀", payload)
+
+
+@pytest.mark.parametrize(("filler", "words"), [(" ", "station"), ("，", "北京火车站"), ("ー", "ガイドブック")])
+def test_words_are_found_across_the_sections_of_a_long_text(filler: str, words: str) -> None:
+    for end in (SECTION_CHARS, 2 * SECTION_CHARS):
+        for length in range(end - 12, end):
+            payload = {"content": f"noon{filler * length}{words}{filler * SECTION_CHARS}"}
+            assert finds(f"noon {words}", payload)
+            assert not finds("ion", payload)

@@ -13,9 +13,9 @@ from wukong.channel.queries import channel_heads
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
-from wukong.limits import DAY_MS, MIB, SECOND_MS
+from wukong.limits import DAY_MS, SECOND_MS
 from wukong.node.node import Node
-from wukong.search.feed import CHANNELS_PER_PAGE, IndexFeed
+from wukong.search.feed import CHANNELS_PER_PAGE, PAGE_LIMIT_BYTES, IndexFeed
 from wukong.search.messages import LAST, BuildPosition
 from wukong.util.work_queue import TimeSlice
 
@@ -79,15 +79,18 @@ async def _index_period(
             first=1,
             last=last,
             limit=_MESSAGES_PER_READ,
-            limit_bytes=MIB,
+            limit_bytes=PAGE_LIMIT_BYTES,
             newest=True,
             head=head,
         )
+        last = size_bytes = 0
         for message in reversed(messages):
+            last = message.message_seq - 1
             if message.timestamp < period.start:
                 return True
             is_indexing |= message.timestamp < period.stop
             if is_indexing:
-                feed.send_message(channel, message)
-        last = messages[0].message_seq - 1 if messages else 0
+                size_bytes += feed.send_message(channel, message)
+            if size_bytes >= PAGE_LIMIT_BYTES:
+                break
     return False

@@ -37,7 +37,7 @@ from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
 from wukong.channel.shapes import stream_text
 from wukong.constants import SETTING_STREAM
-from wukong.limits import KIB, MIB, SECOND_MS, slot_share
+from wukong.limits import MIB, SECOND_MS, slot_share
 from wukong.node.node import Node
 from wukong.search.keys import channel_from_key, index_key, message_order
 from wukong.search.messages import (
@@ -51,8 +51,8 @@ from wukong.search.messages import (
 from wukong.search.process_client import SearchProcess
 from wukong.util.work_queue import PacedSlice, TimeSlice
 
-PAYLOAD_LIMIT_BYTES: Final = 64 * KIB
-"""Larger payloads are pictures and files. Their texts are not indexed."""
+PAGE_LIMIT_BYTES: Final = MIB
+"""Payloads and streamed texts that background work sends without a pause."""
 BATCH_DELAY_S: Final = 0.05
 """New messages are collected for this long and sent together."""
 MARGIN_S: Final = 120
@@ -203,20 +203,21 @@ class IndexFeed:
             else:
                 self._replace_message(update.channel, update.message)
 
-    def send_message(self, channel: ChannelId, message: Message) -> None:
-        """Add a message to the index, with the present text of its stream."""
-        if message.flags & ERASED or len(message.payload) > PAYLOAD_LIMIT_BYTES:
-            return
+    def send_message(self, channel: ChannelId, message: Message) -> int:
+        """Add a message to the index, with the present text of its stream. Returns the size of both in bytes."""
+        if message.flags & ERASED:
+            return 0
         seq, order = message.message_seq, message_order(message)
         request = AddMessage(index_key(channel), seq, order, message.from_uid, message.payload)
         if message.setting & SETTING_STREAM and message.client_msg_no:
             state = self._node.state_of(channel.id)
-            request.stream_text = stream_text(state, channel, message)[:PAYLOAD_LIMIT_BYTES]
+            request.stream_text = stream_text(state, channel, message)
             meta = read_event_meta(state, channel_part(channel), message.client_msg_no, content_limit_bytes=0)
             request.is_streaming = meta is None or not (
                 meta.finished or any(view.key == MAIN_LANE and view.lane.ended for view in meta.lanes)
             )
         self.process.send(request)
+        return len(request.payload) + len(request.stream_text)
 
     def _replace_message(self, channel: ChannelId, message: Message) -> None:
         """Replace the text of an edited message in the index, or remove that of a recalled one."""
@@ -355,11 +356,21 @@ class IndexFeed:
         elif head is not None and backlog.next_seq <= head.last_seq:
             first, last = backlog.next_seq, head.last_seq
             messages = messages_up_to_size(
-                state, part, is_cmd=False, first=first, last=last, limit=_MESSAGES_PER_PAGE, limit_bytes=MIB
+                state,
+                part,
+                is_cmd=False,
+                first=first,
+                last=last,
+                limit=_MESSAGES_PER_PAGE,
+                limit_bytes=PAGE_LIMIT_BYTES,
             )
+            size_bytes = 0
             for message in messages:
-                self.send_message(channel, message)
-            backlog.next_seq = (messages[-1].message_seq if messages else last) + 1
+                last = message.message_seq
+                size_bytes += self.send_message(channel, message)
+                if size_bytes >= PAGE_LIMIT_BYTES:
+                    break
+            backlog.next_seq = last + 1
         else:
             del self._behind[channel]
 

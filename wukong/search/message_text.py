@@ -8,6 +8,7 @@ import msgspec
 from msgspec import Raw
 
 from wukong.constants import FILE_PAYLOAD_TYPES
+from wukong.util.surrogates import decode_repairing
 
 NAME_LIMIT_CHARS: Final = 1_024
 """Only this much of a file's name can be found."""
@@ -26,26 +27,26 @@ class _Payload(msgspec.Struct):
 
 
 _decode = msgspec.json.Decoder(_Payload).decode
+_decode_text = msgspec.json.Decoder(str).decode
 _NO_FIELDS: Final = _Payload()
 
 
 def searchable_text(payload: bytes, stream_text: bytes, *, finds_names: bool = True) -> str:
     """The name of a message's file, the text that was streamed into it, and the `content` of its JSON payload."""
     try:
-        fields = _decode(payload) if payload[:1] == b"{" else _NO_FIELDS
+        fields = decode_repairing(_decode, payload) if payload.lstrip()[:1] == b"{" else _NO_FIELDS
     except _DECODING_ERRORS:
         fields = _NO_FIELDS
     text = fields.content or ""
     if stream_text:
         text = f"{stream_text.decode(errors='ignore')}\n{text}"
-    # The name comes first, because the end of a long text is not searched.
     return f"{_name_words(fields.name)}\n{text}" if finds_names and fields.type in _TYPES_WITH_FILE else text
 
 
 def _name_words(field: Raw) -> str:
     """A file's name as it is written, and again with its joined words apart."""
     try:
-        name = unicodedata.normalize("NFC", msgspec.json.decode(field, type=str)[:NAME_LIMIT_CHARS])
+        name = unicodedata.normalize("NFC", decode_repairing(_decode_text, bytes(field))[:NAME_LIMIT_CHARS])
     except _DECODING_ERRORS:
         return ""
     parted = _JOINTS.sub(" ", name)

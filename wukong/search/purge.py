@@ -23,10 +23,10 @@ class PurgeFailed(Exception):
 async def delete_trimmed(node: Node, process: SearchProcess, checked: list[int]) -> list[int]:
     """Delete the messages from the index that retention may have deleted unnoticed. Raises Unavailable.
 
-    Those deletions leave no entry in a feed of changes. checked: the result of the previous call, or empty."""
+    Those deletions leave no entry in a feed of changes. checked: the result of the previous call."""
     times, pace = log_times(node), PacedSlice()
     for slot in range(node.slot_count):
-        since_ms, start = missed_since_s(node, slot, checked[slot] if checked else 0) * SECOND_MS, b""
+        since_ms, start = missed_since_s(node, slot, checked[slot]) * SECOND_MS, b""
         while True:
             state = node.states[slot]
             heads, start = channel_heads(state, start=start, limit=CHANNELS_PER_PAGE)

@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from operator import add
 from typing import Final, NamedTuple
 
-TEXT_LIMIT_CHARS: Final = 32_768
-"""Only this much of a longer text can be found."""
+SECTION_CHARS: Final = 2_048
+"""A longer text is processed in sections of up to twice this length, between which a node can do other work."""
 WORD_LIMIT_CHARS: Final = 100
 """Longer words are indexed by their beginning."""
 
@@ -39,11 +39,23 @@ _PLAIN_LETTERS: Final = str.maketrans({"ı": "i", "ł": "l", "ø": "o", "đ": "d
 """Letters with a stroke or joined letters, which Unicode does not decompose."""
 _RUN: Final = re.compile(rf"[{_UNSPACED}]+")
 _PIECES: Final = re.compile(rf"[{_UNSPACED}]+|(?:[^\W_{_UNSPACED}]+|[{_MARKS}]+)+")
+_BOUNDARY: Final = re.compile(r"[\s!-/:-@\[-`{-~\u3001\u3002\u4e00-\u9fff\uac00-\ud7a3]")
+"""No word continues with one of these characters, and none of them combines with the character before it."""
+
+
+def split_sections(text: str) -> Iterator[str]:
+    """Divide a text into short sections, if possible between words."""
+    start = 0
+    while start < len(text):
+        end = start + 2 * SECTION_CHARS
+        if boundary := _BOUNDARY.search(text, start + SECTION_CHARS, end):
+            end = boundary.start()
+        yield text[start:end]
+        start = end
 
 
 def normalize(text: str) -> str:
     """Remove differences that do not matter for a search: case, accents, full and half width, ligatures."""
-    text = text[:TEXT_LIMIT_CHARS]
     if text.isascii():
         return text.lower()
     text = unicodedata.normalize("NFKD", text.replace(_EMOJI_SELECTOR, "")).casefold()
@@ -72,8 +84,19 @@ class ParsedQuery(NamedTuple):
 
     def matches(self, text: str) -> bool:
         """Whether a text matches the query, without the index: for uncommitted messages, and to recheck each hit."""
-        text = normalize(text)
-        return all(run in text for run in self.runs) and (not self.words or self.words <= _split(text).words)
+        return any(self.match_sections(text))
+
+    def match_sections(self, text: str) -> Iterator[bool]:
+        """For each section of a text, yield whether the text matches up to its end. The caller can pause in between."""
+        words, runs, recent = self.words, self.runs, ""
+        overlap_chars = max(map(len, runs), default=1)
+        for section in map(normalize, split_sections(text)):
+            # A sequence may begin in the previous section.
+            recent = recent[-overlap_chars:] + section
+            runs = tuple(run for run in runs if run not in recent)
+            if any(word in section for word in words):
+                words -= _split(section).words
+            yield not words and not runs
 
 
 def parse_query(text: str) -> ParsedQuery:
@@ -96,7 +119,7 @@ def index_terms(text: str) -> str:
 
     The last character of a sequence is a term too, so that a search for it alone finds the text."""
     terms: list[str] = []
-    for token in _PIECES.findall(normalize(text)):
+    for token in _PIECES.findall("".join(map(normalize, split_sections(text)))):
         if _RUN.match(token):
             terms += _pairs(token)
             terms.append(token[-1])

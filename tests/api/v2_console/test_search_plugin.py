@@ -116,3 +116,16 @@ async def test_the_plugin_searches_only_the_content_while_the_route_also_finds_n
     await send(api, channel_id="lunch", from_uid="alice", payload=payload)
     assert len((await api.get("/message/search?text=invoice"))["messages"]) == 1
     assert (await api.post("/plugins/wk.plugin.search/search", {"payload": {"content": "invoice"}}))["total"] == 0
+
+
+async def test_the_end_of_a_long_text_with_half_an_emoji_is_found_and_marked(api: Api, monkeypatch) -> None:
+    monkeypatch.setattr(text_search, "_PAYLOADS_LIMIT_BYTES", 1)
+    payload = json.dumps({"type": 1, "content": "long " * 20_000 + "quokka \ud83d"}).encode()
+    for _ in range(2):
+        await api.stack.client_sends(GROUP, "alice", payload)
+    page = await api.get("/message/search?text=long+quokka&uid=bob")
+    assert (len(page["messages"]), bool(page["cursor"])) == (1, True)
+    asked = {"uid": "bob", "payload": {"content": "quokka"}, "payload_types": [1], "highlights": ["payload.content"]}
+    found = (await api.post("/plugins/wk.plugin.search/usersearch", asked))["messages"]
+    texts = [json.loads(base64.b64decode(each["payload"]))["content"] for each in found]
+    assert texts == ["long " * 20_000 + "<mark>quokka</mark> \ufffd"] * 2

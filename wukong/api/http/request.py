@@ -8,6 +8,8 @@ from aiohttp import web
 
 from wukong.api.http.encoding import describe_invalid_utf_8
 from wukong.errors import RequestRefused
+from wukong.limits import MAX_JSON_DEPTH
+from wukong.util.json_depth import is_deeper_than
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -63,6 +65,12 @@ def refuse_if(condition: bool, text: str, hint: str = "") -> None:
 def refuse_empty_filter(name: str, value: object, everything: str) -> None:
     """Raise RequestRefused for a filter that is given but empty, so that an unset variable doesn't select all."""
     refuse_if(value == "", f"{name} is empty; specify a value, or omit it to select {everything}")
+
+
+def refuse_deep_json(name: str, text: bytes) -> None:
+    """Raise RequestRefused for JSON that is nested too deeply to be embedded in responses."""
+    if is_deeper_than(text, MAX_JSON_DEPTH):
+        raise RequestRefused(f"{name} is nested too deeply; the limit is {MAX_JSON_DEPTH} levels")
 
 
 def query_int(request: web.Request, name: str, default: int = 0) -> int:
