@@ -625,7 +625,12 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
         lane = old_lane or Lane()
         is_delta = command.kind == 2
         once = command.once and self.settings.format >= 9
-        if once and (lane.ended or (command.kind < 4 and command.event_id in lane.seen_ids)):
+        is_exact, is_snapshot = self.settings.format >= 16, command.kind == 3
+        has_last_id = not is_delta and lane.seq > 0 and lane.event_id == command.event_id
+        is_other_snapshot = is_snapshot and (lane.seq, command.payload) != lane.last_snapshot
+        is_other = is_other_snapshot or command.event_type.strip().lower() != lane.event_type
+        reuses_id = is_exact and has_last_id and is_other
+        if once and (lane.ended or (command.kind < 4 and command.event_id in lane.seen_ids and not reuses_id)):
             author = self._take_author(replace(stream), command)
             return Reply(duplicate=True, event=PostedEvent(lane.seq, lane.status, *author))
         if once and self.settings.format >= 10 and stream.finished and old_lane is None:
@@ -633,10 +638,13 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
             return Reply(duplicate=True, event=PostedEvent(stream.seq, "closed", *author))
         if is_delta and (stream.finished or lane.ended):
             return Reply(256)
+        content = command.content or command.payload if command.text is None else command.text.encode()
+        if is_exact and is_snapshot and lane.ended and content != (lane.json or lane.text.encode()):
+            return Reply(256)
         is_full = len(set(stream.lanes) - {"__finish__"}) >= limits.MAX_EVENT_LANES
         if old_lane is None and command.event_key != "__finish__" and is_full:
             return Reply(258)
-        is_repeated = not is_delta and (lane.ended or (lane.seq > 0 and lane.event_id == command.event_id))
+        is_repeated = not is_delta and (lane.ended or (has_last_id and not reuses_id))
         if not is_repeated:
             changed = self._with_content(replace(lane), command)
             if len(changed.text.encode()) > limits.MAX_EVENT_LANE_BYTES:
@@ -644,12 +652,14 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
             lane = stream.lanes[command.event_key] = changed
             lane.seen_ids |= {command.event_id} if once else set()
             self._take_event(stream, lane, command)
+            if is_exact and is_snapshot:
+                lane.last_snapshot = lane.seq, command.payload
         self.message_streams[command.channel, command.client_msg_no] = stream
         author, channel = self._take_author(stream, command), self.channel(command.channel)
         recipients = frozenset(channel.members() | set(channel.implicit()))
         facts = (command.client_msg_no, command.event_key, command.event_id, command.event_type, *author)
         as_given = (command.shown_id, command.visibility, command.occurred_at, command.payload)
-        if not command.is_silent or self.settings.format < 16:
+        if not is_exact or not (command.is_silent or (is_repeated and is_snapshot)):
             self._effects.append(("event", command.channel, recipients, *facts, lane.seq, lane.status, *as_given))
         return Reply(duplicate=is_repeated, event=PostedEvent(lane.seq, lane.status, *author))
 

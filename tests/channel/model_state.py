@@ -281,6 +281,7 @@ class Lane:
     shape: bytes = b""
     json: bytes = b""
     seen_ids: frozenset[str] = frozenset()
+    last_snapshot: tuple[int, bytes] | None = None
 
     @property
     def ended(self) -> bool:

@@ -9,6 +9,7 @@ from tests.channel.slot import Slot
 from tests.dispatch.environment import GROUP, DispatchEnvironment
 from wukong.channel.commands import (
     EVENT_DELTA,
+    EVENT_FINISH,
     EraseMessages,
     ForgetUser,
     PostEvent,
@@ -82,6 +83,21 @@ def test_with_the_api_of_v3_public_events_have_the_other_users_uid_and_their_off
         ("é", "b", "1", 0, 0),
     ]
     assert {type(json.loads(each.packet.data)["message_id"]) for each, _ in env.gateway.events} == {str}
+
+
+@pytest.mark.parametrize("api_version", [2, 3])
+def test_no_session_gets_a_hidden_lane_but_all_get_the_text_and_the_end(
+    env: DispatchEnvironment, api_version: int
+) -> None:
+    slot, chat = Slot(api_version=api_version), ChannelId(1, "a@b")
+    env.dispatcher._state_of = lambda _: slot.state
+    env.connect(0, "b")
+    for lane, visibility in (("notes", "private"), ("notes", ""), ("notes", "public"), ("main", "private")):
+        slot.do(PostEvent(chat, "n", lane, "e", "stream.delta", EVENT_DELTA, "b", visibility=visibility, payload=b"1"))
+    slot.do(PostEvent(chat, "n", "__finish__", "e", "end", EVENT_FINISH, "b", visibility="private", payload=b"1"))
+    env.dispatcher.run([effect for effect in slot.effects() if isinstance(effect, EventPush)])
+    pushed = [json.loads(each.packet.data) for each, _ in env.gateway.events]
+    assert [(each["event_key"], each.get("payload")) for each in pushed] == [("main", 1), ("__finish__", None)]
 
 
 def test_only_clients_of_json_rpc_get_the_offsets_of_deltas(env: DispatchEnvironment) -> None:

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from wukong.api.data.slots import Slots
 from wukong.api.http.request import refuse_if
 from wukong.channel.messages.idempotency import message_of_events, sender_by_client_number, streamed_by_client_number
-from wukong.channel.messages.streams import read_event_meta
+from wukong.channel.messages.streams import has_message_stream, read_event_meta
 from wukong.channel.queries import channels_of
 from wukong.channel.schema.ids import ChannelId, shown_id
 from wukong.channel.schema.row_keys import channel_of_part, channel_part
@@ -34,7 +34,20 @@ class _Candidate(NamedTuple):
     is_being_written: bool
 
 
-def describe_missing_message(state: State, channel: ChannelId, client_msg_no: str, sender: str, message_id: int) -> str:
+def describe_missing_message(state: State, channel: ChannelId, client_msg_no: str) -> str:
+    """Write the hint for an event that belongs to no message, stored or not, or return ""."""
+    part = channel_part(channel)
+    # A stream may last longer than the server remembers a message that is not stored.
+    if has_message_stream(state, part, client_msg_no) or sender_by_client_number(state, part, client_msg_no)[1]:
+        return ""
+    return (
+        "This channel has no message with this `client_msg_no`. First send it with /message/send and "
+        '`"is_stream": 1`, without `sync_once`, and check that `reason` is 1. In a one-to-one chat, `from_uid` must '
+        "be its sender."
+    )
+
+
+def describe_mismatch_as_v3(state: State, channel: ChannelId, client_msg_no: str, sender: str, message_id: int) -> str:
     """Write the hint for an event that fits no stored streamed message, or return "".
 
     sender and message_id: blank and 0 if the event doesn't name them."""
@@ -88,6 +101,6 @@ def _read_candidate(state: State, channel: ChannelId, client_msg_no: str, messag
         rank = _Rank.NOT_STORED
     else:
         rank = _Rank.STREAMED if message.setting & SETTING_STREAM else _Rank.NOT_STREAMED
-    stream = read_event_meta(state, part, client_msg_no, content_limit_bytes=0)
+    stream = read_event_meta(state, part, client_msg_no, content_limit_bytes=0, include_hidden=True)
     is_being_written = stream is not None and not stream.finished and any(not view.lane.ended for view in stream.lanes)
     return _Candidate(rank, message_id, channel, is_being_written)

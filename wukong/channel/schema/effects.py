@@ -131,6 +131,8 @@ class EventPush(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """JSON, or empty."""
     text_offset: int | None = None
     """Of a delta: the size in bytes of the lane's text before it. Before format 11, only by the rules of v3."""
+    lane_visibility: str = ""
+    """Visibility of the lane after this event. A hidden lane stays hidden if an event names none."""
 
 
 class MembersChanged(msgspec.Struct, frozen=True, gc=False):
