@@ -102,6 +102,18 @@ test("an undefined list replaces nothing, but an omitted, null or empty one does
   await api.channel({ ...group("g"), subscribers: undefined });
 });
 
+test("a user who can't log in is put on no list, but can be removed", async (context) => {
+  const { api, requests } = serve(context);
+  const uids = ["ben", "ann@example.com"];
+  const body = { ...group("g"), subscribers: uids, uids };
+  const lists = ["BlacklistAdd", "BlacklistSet", "WhitelistAdd", "WhitelistSet", "SubscriberAdd", ""];
+  for (const method of [...lists.map((each) => `channel${each}`), "tmpchannelSubscriberSet"]) {
+    await rejects(api[method](body), /"ann@example.com": uid must not contain @/);
+  }
+  assert.deepEqual(requests, []);
+  await Promise.all([api.channelSubscriberRemove(body), api.channelBlacklistRemove(body)]);
+});
+
 test("a removal without a type names a group, so that it works with WuKongIM", async (context) => {
   const { api, requests } = serve(context);
   for (const channel_type of [undefined, null, 0, 9]) {

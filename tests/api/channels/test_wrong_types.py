@@ -34,6 +34,12 @@ async def read_hint(api: Api, path: str, channel_id: str, kind: int, **fields: A
     return answer.headers.get("x-wukong-hint", "")
 
 
+async def read_refusal(api: Api, path: str, channel_id: str, **fields: Any) -> str:
+    answer = await api.call("POST", path, {"channel_id": channel_id, "channel_type": GROUP, **fields})
+    assert answer.status == 400
+    return str(answer.body)
+
+
 @pytest.mark.parametrize(("method", "path", "fields"), REQUESTS)
 async def test_a_chat_is_not_taken_for_a_group(api: Api, method: str, path: str, fields: dict[str, int]) -> None:
     async def read_status(**channel: Any) -> int:
@@ -58,10 +64,10 @@ async def test_a_future_group_can_be_read_by_its_type_although_another_chat_has_
         assert (await api.call("GET", f"{url}{GROUP}")).status == (400 if "@" in channel_id else 200)
 
 
-async def test_a_policy_for_a_future_group_gets_a_hint_if_another_chat_has_its_id(api: Api) -> None:
-    assert "the channel of type 10" in await read_hint(api, "/retention/set", "a", GROUP, count=1)
+async def test_a_policy_for_a_future_group_is_refused_if_another_chat_has_its_id(api: Api) -> None:
+    assert "the channel of type 10" in await read_refusal(api, "/retention/set", "a", count=1)
     await create_group(api, "b", channel_id="a")
-    assert (await api.get(f"/retention?channel_id=a&channel_type={GROUP}"))["policy"]["count"] == 1
+    assert (await api.get(f"/retention?channel_id=a&channel_type={GROUP}"))["policy"] is None
     assert await read_hint(api, "/retention/set", "future", GROUP) == ""
     for channel_id, kind in CHATS:
         assert await read_hint(api, "/retention/set", channel_id, kind) == ""
@@ -69,12 +75,13 @@ async def test_a_policy_for_a_future_group_gets_a_hint_if_another_chat_has_its_i
             assert "no group" in await api.refused("/retention/set", {"channel_id": channel_id, "channel_type": GROUP})
 
 
-async def test_removing_moderators_of_a_missing_group_gets_a_hint(api: Api) -> None:
-    assert "the channel of type 10" in await read_hint(api, "/channel/moderator_remove", "a", GROUP, uids=["b"])
+async def test_removing_moderators_of_a_missing_group_is_refused(api: Api) -> None:
+    assert "type 10 does" in await read_refusal(api, "/channel/moderator_remove", "a", uids=["b"])
+    assert "no channel" in await read_refusal(api, "/channel/moderator_remove", "taem", uids=["b"])
 
 
 async def test_a_policy_can_precede_its_channel_and_can_always_be_removed(api: Api) -> None:
-    for channel_id, kind in (("c", GROUP), ("c@d", PERSON), ("a", CUSTOMER_SERVICE)):
+    for channel_id, kind in (("c", GROUP), ("c@d", PERSON), ("d", CUSTOMER_SERVICE)):
         channel = {"channel_id": channel_id, "channel_type": kind}
         assert await api.post("/retention/set", channel) == OK
         await send(api, channel_id="c", channel_type=VISITORS)
@@ -85,9 +92,12 @@ async def test_a_policy_can_precede_its_channel_and_can_always_be_removed(api: A
 
 
 @pytest.mark.parametrize(("path", "fields"), [("/channel/delete", {}), ("/channel/info", {}), ("/erase", {"uid": "a"})])
-async def test_a_change_with_the_wrong_type_gets_a_hint(api: Api, path: str, fields: dict[str, str]) -> None:
-    assert "the channel of type 10" in await read_hint(api, path, "a", GROUP, **fields)
-    assert "one-to-one chat" in await read_hint(api, path, "a@b", GROUP, **fields)
+async def test_a_change_with_the_wrong_type_is_refused(api: Api, path: str, fields: dict[str, str]) -> None:
+    if path == "/channel/info":  # it creates a group, which may have the id of another chat
+        assert "the channel of type 10" in await read_hint(api, path, "a", GROUP)
+    else:
+        assert "the channel of type 10" in await read_refusal(api, path, "a", **fields)
+    assert "`channel_type`" in await read_refusal(api, path, "a@b", **fields)
     await send(api)
     assert await read_hint(api, path, "g", GROUP, **fields) == ""
 

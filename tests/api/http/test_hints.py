@@ -66,6 +66,10 @@ REQUIRED_FIELDS = [
     # This field has a default, and is only marked as required so that generated clients keep their types.
     if (operation.path, name) != ("/channel/subscriber_remove", "channel_type")
 ]
+# WuKongIM's back ends send such requests.
+ACCEPTED_WITHOUT = {("/channel/messagesync", "limit"), ("/conversation/sync", "msg_count")} | {
+    (f"/user/systemuids_{verb}", "uids") for verb in ("add", "remove", "add_to_cache", "remove_from_cache")
+}
 
 
 @pytest.mark.parametrize(("operation", "name"), REQUIRED_FIELDS, ids=lambda each: getattr(each, "path", each))
@@ -77,7 +81,8 @@ async def test_a_missing_required_field_is_reported(operation: Operation, name: 
             answer = await api.call("GET", f"{operation.path}?{urlencode(fields)}")
         else:
             answer = await api.call(operation.method, operation.path, fields)
-    if answer.status == 200:
+    if (operation.path, name) in ACCEPTED_WITHOUT:
+        assert answer.status == 200, answer
         assert name in answer.headers["x-wukong-hint"], answer
     else:
         assert answer.status == 400, answer

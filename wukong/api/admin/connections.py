@@ -338,6 +338,7 @@ class ConnectionRoutes:
         """
         op_node = self._nodes.resolve(body.op_node_id)
         refuse_if(body.conn_id == 0, "conn_id is 0")
+        refuse_if(not body.uid, "uid is missing; specify the user of the connection")
         if (node := body.node_id or op_node) in self._nodes.known_nodes:
             await self._nodes.call(node, rpc_name, {"uid": body.uid, "conn_id": body.conn_id})
         return OK
