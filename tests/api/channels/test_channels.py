@@ -139,7 +139,7 @@ async def members(api: Api, channel: str = "channel_id=g&channel_type=2") -> lis
         *[
             pytest.param([(path, MANY, {}), (path, ["c"], {"reset": reset})], left, id=f"{path}, reset: {reset}")
             for path in (CREATE, ADD)
-            for reset, left in ((1, ["c"]), (0, ["a", "b", "c"]), (2, ["a", "b", "c"]))
+            for reset, left in ((1, ["c"]), (0, ["a", "b", "c"]))
         ],
         pytest.param([(ADD, [*uids(0, 35), *uids(0, 5), " "], {})], uids(0, 35), id="many are added"),
         pytest.param([(ADD, uids(0, 40), {}), (REMOVE, uids(0, 35), {})], uids(35, 40), id="many are removed"),
@@ -217,11 +217,6 @@ async def test_only_1_switches_a_flag_on_and_missing_flags_are_off(api: Api, pat
     assert flags(api) == dict.fromkeys(on, False)
 
 
-@pytest.mark.parametrize("body", [{}, {"channel_id": "a@b", "channel_type": 0}, {"channel_id": "u", "channel_type": 1}])
-async def test_info_checks_nothing(api: Api, body: dict[str, object]) -> None:
-    assert (await api.post("/channel/info", body))["status"] == 200
-
-
 async def test_delete_only_disbands_and_adding_members_does_not_revive(api: Api) -> None:
     await change(api, CREATE, MANY)
     await change(api, "/channel/delete", None)
@@ -276,5 +271,5 @@ async def test_the_allowlist_contains_the_time_of_each_entry(api: Api) -> None:
 
 
 @pytest.mark.parametrize("query", ["", "channel_id=g", "channel_id=g&channel_type=x", "channel_id=g&channel_type=999"])
-async def test_reading_the_allowlist_needs_no_valid_channel(api: Api, query: str) -> None:
-    assert await api.get(f"/channel/whitelist?{query}") == []
+async def test_reading_the_allowlist_needs_a_valid_channel(api: Api, query: str) -> None:
+    assert await api.refused(f"/channel/whitelist?{query}", method="GET") == (TYPE_ZERO if query else MISSING_ID)

@@ -62,10 +62,10 @@ async def test_a_message_can_be_read_and_changed_by_the_id_in_msg_notify(version
         assert (await api.call("POST", path, message | named | {"emoji": "👍"})).status == 200
 
 
-async def test_finding_messages_with_only_one_user_of_a_chat_gives_a_hint(api: Api) -> None:
+async def test_finding_messages_with_only_one_user_of_a_chat_is_refused(api: Api) -> None:
     await send(api, channel_id="b", channel_type=1)
     body = {"channel_id": "b", "channel_type": 1, "message_seqs": [1]}
-    assert "`login_uid`" in (await api.call("POST", "/messages", body)).headers[HINT_HEADER.lower()]
+    assert "`login_uid`" in (await api.call("POST", "/messages", body)).body["hint"]
     assert HINT_HEADER.lower() not in (await api.call("POST", "/messages", body | {"login_uid": "a"})).headers
 
 

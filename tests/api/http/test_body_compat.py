@@ -90,8 +90,9 @@ async def test_addresses_in_gbk_are_refused(api: Api, path: str) -> None:
 
 async def test_invalid_numbers_in_queries_count_as_zero(api: Api) -> None:
     await api.post("/channel", {"channel_id": "g", "channel_type": 2})
-    assert await api.get("/channel/max_message_seq?channel_id=g&channel_type=x") == {"message_seq": 0}
+    assert (
+        await api.refused("/channel/max_message_seq?channel_id=g&channel_type=x", method="GET") == "频道类型不能为0！"
+    )
     assert (
         await api.refused("/message/byclientmsgno?channel_id=g&channel_type=1.0", method="GET") == "channel_type不能为0"
     )
-    assert await api.get("/channel/whitelist") == []

@@ -17,7 +17,8 @@ async def member_seqs(api: Api, **fields) -> list[int]:
 
 
 async def change_membership(api: Api, route: str, **fields) -> None:
-    await api.post(f"/channel/subscriber_{route}", GROUP | {"subscribers": ["b"]} | fields)
+    uids = [] if route == "remove_all" else ["b"]
+    await api.post(f"/channel/subscriber_{route}", GROUP | {"subscribers": uids} | fields)
 
 
 @pytest.mark.parametrize("seed", few_quick(4, seeds(range(30))))

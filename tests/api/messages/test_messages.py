@@ -148,11 +148,10 @@ async def test_other_data_under_the_names_of_v3_s_fields_is_still_ignored(api: A
     assert (message["setting"], "topic" in message) == (0, False)
 
 
-async def test_without_a_sender_the_system_account_sends_and_without_a_type_to_type_0(api: Api) -> None:
-    await send(api, from_uid=" ", channel_type=0)
-    [message] = (await history(api, channel_type=0))["messages"]
-    assert (message["from_uid"], message["channel_type"]) == ("", 0)
-    assert await api.get("/channel/max_message_seq?channel_id=g&channel_type=2") == {"message_seq": 0}
+async def test_without_a_sender_the_system_account_sends(api: Api) -> None:
+    await send(api, from_uid=" ")
+    [message] = (await history(api))["messages"]
+    assert message["from_uid"] == ""
 
 
 async def test_the_same_number_and_payload_twice_is_one_message_and_one_entry_of_the_log(api: Api) -> None:
@@ -189,7 +188,6 @@ async def test_a_send_to_a_banned_channel_is_answered_as_usual_with_the_reason_b
         ("bob", 1, {}, ChannelLog(ChannelId(1, "bob@alice"), False)),
         ("bob", 1, COMMAND, ChannelLog(ChannelId(1, "bob@alice"), True)),
         ("bot", 11, {}, ChannelLog(ChannelId(11, "alice@bot"), False)),
-        ("g", 0, {}, ChannelLog(ChannelId(0, "g"), False)),
     ],
 )
 async def test_a_send_goes_to_the_log_that_its_target_and_flags_name(
@@ -326,22 +324,24 @@ async def test_in_v3_a_sender_who_is_muted_while_a_hook_runs_stores_nothing(fiel
 
 
 @pytest.mark.parametrize(
-    ("path", "fields", "ignored"),
+    ("path", "fields", "status", "ignored"),
     [
-        ("/message/send", {"no_persist": True}, "`no_persist`"),
-        ("/message/send", {"no_persist": 1, "sync_once": False, "client_msg_no": "7"}, ""),
-        ("/message/sendbatch", {"no_persist": 1}, "`no_persist`"),
-        ("/message/sendbatch", {"sync_once": 1}, "`sync_once`"),
-        ("/message/sendbatch", {"client_msg_no": 7}, "`client_msg_no`"),
-        ("/message/sendbatch", {"no_persist": 1, "header": {"no_persist": 1}, "client_msg_no": "7"}, ""),
+        ("/message/send", {"no_persist": True}, 400, "`no_persist`"),
+        ("/message/send", {"no_persist": 1, "sync_once": False, "client_msg_no": "7"}, 200, ""),
+        ("/message/sendbatch", {"no_persist": 1}, 400, "`no_persist`"),
+        ("/message/sendbatch", {"sync_once": "1"}, 400, "`sync_once`"),
+        ("/message/sendbatch", {"client_msg_no": 7}, 200, "`client_msg_no`"),
+        ("/message/sendbatch", {"no_persist": 1, "header": {"no_persist": 1}, "client_msg_no": "7"}, 200, ""),
     ],
 )
-async def test_a_hint_names_a_field_that_had_no_effect(
-    api: Api, path: str, fields: dict[str, Any], ignored: str
+async def test_a_flag_without_effect_is_refused_and_such_a_number_gets_a_hint(
+    api: Api, path: str, fields: dict[str, Any], status: int, ignored: str
 ) -> None:
     target = {"channel_id": "b", "channel_type": 1} if path == "/message/send" else {"subscribers": ["b"]}
     answer = await api.call("POST", path, {**target, "from_uid": "a", "payload": "e30=", **fields})
-    assert (answer.status, answer.headers.get("x-wukong-hint", "").partition(" ")[0]) == (200, ignored)
+    text = answer.body.get("msg") or answer.headers.get("x-wukong-hint", "")
+    assert (answer.status, bool(api.stack.effects_of(FanOut))) == (status, status == 200)
+    assert ignored in text if ignored else not text
 
 
 # -- traces --

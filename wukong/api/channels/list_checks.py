@@ -170,7 +170,7 @@ async def _check_uids(body: Any, *, is_removal: bool, needs_uid: bool = False) -
 
 
 async def refuse_wrong_type(slots: Slots, channel: ChannelId) -> None:
-    """Refuse a change that needs an existing channel, if nothing is stored for it and its id belongs to another type."""
+    """Refuse a change that needs an existing channel, if it has no rows and its id belongs to another type."""
     state, part = slots.local_state(check_id(channel.id)), channel_part(channel)
     if state.peek_head(part) is not None:
         return
