@@ -259,6 +259,16 @@ async def test_a_string_instead_of_a_list_is_refused() -> None:
             await call
 
 
+async def test_a_user_who_cannot_log_in_is_put_on_no_list(unused_address: str) -> None:
+    uids = ["ben", "ann@example.com"]
+    async with AdminClient(unused_address) as admin:
+        lists = (admin.add_blacklist, admin.set_blacklist, admin.add_whitelist, admin.set_whitelist)
+        calls = [method("g", 2, uids) for method in (admin.add_subscribers, *lists)]
+        for call in (*calls, admin.create_channel("g", subscribers=uids), admin.set_temp_subscribers("t", uids)):
+            with pytest.raises(ValueError, match="ann@example"):
+                await call
+
+
 async def test_requests_contain_the_manager_token() -> None:
     _, request = await call_api({"/health": (200, {"status": "ok"})}, lambda admin: admin.health(), token="secret")
     assert request.token == "secret"

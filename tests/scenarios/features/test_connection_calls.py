@@ -241,7 +241,7 @@ async def test_the_other_devices_of_a_user_learn_that_a_chat_has_changed(
     assert await take_hints() == [group, set()]
     assert room in [each["channel_id"] for each in (await laptop.call("sync"))["chats"]]
     for change in ("blacklist_add", "blacklist_remove", "blacklist_set", "blacklist_remove_all"):
-        await api.change_list(change, room, [ann])
+        await api.change_list(change, room, [] if change.endswith("_all") else [ann])
         assert (await take_hints())[0] == group, change
     await api.remove(room, [ann])
     assert await take_hints() == [group, set()]
