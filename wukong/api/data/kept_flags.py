@@ -1,4 +1,4 @@
-"""Proposes a channel's flags for API version 3, where a channel stays disbanded and an omitted send ban is kept.
+"""Proposes a channel's flags for a request that keeps some of them.
 
 PutChannel sets all flags, so the kept ones are read at the moment of each proposal. If one changes before the command
 is applied, the guard hands the command back, and they are read again. See docs/design/state.md, "Kept flags".
@@ -9,16 +9,18 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from wukong.channel.commands import MUTE_USER, Command, Guarded, PutChannel, RestrictUser
-from wukong.channel.permissions import restrictions_of
+from wukong.channel.commands import BAN_USER, MUTE_USER, Command, Guarded, PutChannel, RestrictUser
+from wukong.channel.permissions import UserRestrictions, restrictions_of
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
-from wukong.channel.users.send_bans import read_send_ban
 from wukong.constants import PERSON
 from wukong.errors import NotProposed
 from wukong.node.node import Node
 from wukong.node.proposals.guard import Submit, Wrap
+
+Flags = frozenset[str]
+"""Names of fields of ChannelInfo."""
 
 
 class KeptFlags:
@@ -26,45 +28,54 @@ class KeptFlags:
 
     def __init__(self, node: Node) -> None:
         self._node = node
+        self._submitters: dict[Flags, Submit] = {}
 
-    def submitter(self, channel: ChannelId, *, keeps_send_ban: bool) -> Submit:
-        """The function that proposes such a command. Requests share a write only if their functions are equal."""
-        if not keeps_send_ban:
-            return self._keep_disband
-        if channel.type == PERSON:
-            # Concurrent requests would overtake each other by renewing the mute. No two partials are equal.
-            return partial(self._keep_mute, channel.id)
-        return self._keep_send_ban
+    def submitter(self, channel: ChannelId, kept: Flags, omitted: Flags) -> Submit | None:
+        """The function that proposes such a command. Requests share a write only if their functions are equal.
 
-    async def _keep_disband(self, slot: int, command: Command, wrap: Wrap | None) -> Reply | None:
-        return await self._node.submit(slot, command, partial(self._add_flags, wrap, False))
+        kept: stay as they are. omitted: stay if /user/ban or /user/mute has set them."""
+        if channel.type == PERSON and omitted:
+            # Concurrent requests would overtake each other by renewing a restriction. No two partials are equal.
+            return partial(self._submit_for_user, channel.id, kept, omitted)
+        return self._submitters.setdefault(kept, partial(self._submit, kept)) if kept else None
 
-    async def _keep_send_ban(self, slot: int, command: Command, wrap: Wrap | None) -> Reply | None:
-        return await self._node.submit(slot, command, partial(self._add_flags, wrap, True))
+    async def _submit(self, kept: Flags, slot: int, command: Command, wrap: Wrap | None) -> Reply | None:
+        return await self._node.submit(slot, command, partial(self._add_flags, wrap, kept, frozenset()))
 
-    async def _keep_mute(self, uid: str, slot: int, command: Command, wrap: Wrap | None) -> Reply | None:
-        """Propose a user's flags, and keep the end of their mute.
+    async def _submit_for_user(
+        self, uid: str, kept: Flags, omitted: Flags, slot: int, command: Command, wrap: Wrap | None
+    ) -> Reply | None:
+        """Propose a user's flags, and keep the ends of their ban and mute.
 
-        PutChannel makes a timed mute permanent, so a second command follows it immediately and restores the end. Both
-        have the same guard, so neither is applied after another change of the mute."""
-        mute = restrictions_of(self._node.states[slot], uid).mute
-        if wrap is None or mute is None or not mute.until_ms or mute.is_expired(self._node.now_ms):
-            return await self._keep_send_ban(slot, command, wrap)
-        flags = self._add_flags(wrap, True, command)
-        renewal = wrap(RestrictUser(uid, MUTE_USER, on=True, until_ms=mute.until_ms, by=mute.by, why=mute.why))
-        if isinstance(renewal, Guarded) and not renewal.request:
-            # Without a request number, the first command would overtake the second.
+        PutChannel makes a timed restriction permanent, so another command follows it immediately and restores the end.
+        They have the same guard, so none is applied after another change of the restriction."""
+        terms = restrictions_of(self._node.states[slot], uid)
+        renewals = [
+            RestrictUser(uid, kind, on=True, until_ms=term.until_ms, by=term.by, why=term.why)
+            for flag, kind, term in (("ban", BAN_USER, terms.ban), ("send_ban", MUTE_USER, terms.mute))
+            if flag in omitted and term is not None and term.until_ms > self._node.now_ms
+        ]
+        add_flags = partial(self._add_flags, wrap, kept, omitted)
+        if wrap is None or not renewals:
+            return await self._node.submit(slot, command, add_flags)
+        commands = [add_flags(command), *map(wrap, renewals)]
+        if any(isinstance(each, Guarded) and not each.request for each in commands):
+            # Without a request number, the first command would overtake the others.
             raise NotProposed("nothing was changed, because this node was delayed; try again")
-        reply, _ = await asyncio.gather(self._node.submit(slot, flags), self._node.submit(slot, renewal))
+        reply, *_ = await asyncio.gather(*(self._node.submit(slot, each) for each in commands))
         return reply
 
-    def _add_flags(self, wrap: Wrap | None, keeps_send_ban: bool, command: Command) -> Command:
-        if isinstance(command, PutChannel) and (info := command.info) is not None:
-            state = self._node.state_of(command.channel.id)
-            head = state.peek_head(channel_part(command.channel))
-            if head is not None and head.disband:
-                info = replace(info, disband=True)
-            if keeps_send_ban:
-                info = replace(info, send_ban=read_send_ban(state, command.channel, head, self._node.now_ms).on)
-            command = replace(command, info=info)
+    def _add_flags(self, wrap: Wrap | None, kept: Flags, omitted: Flags, command: Command) -> Command:
+        if isinstance(command, PutChannel) and command.info is not None:
+            channel = command.channel
+            state = self._node.state_of(channel.id)
+            head = state.peek_head(channel_part(channel))
+            flags = {flag for flag in kept if head is not None and getattr(head, flag)}
+            terms = restrictions_of(state, channel.id) if channel.type == PERSON else UserRestrictions()
+            for flag, term in (("ban", terms.ban), ("send_ban", terms.mute)):
+                if term is not None and term.is_expired(self._node.now_ms):
+                    flags.discard(flag)
+                elif term is not None and term.is_decision and flag in omitted:
+                    flags.add(flag)
+            command = replace(command, info=replace(command.info, **dict.fromkeys(flags, True)))
         return command if wrap is None else wrap(command)

@@ -27,9 +27,8 @@ function askCreate() {
       <${Field} label=${t("Members")} name="uids" hint=${t("uids separated by spaces or commas; may be empty.")} />`,
     confirm: t("Create"),
     action: async ({ id, type, uids }) => {
-      // Creating it again would lift a ban, or reopen a disbanded channel.
       if (await fetchChannel(id, type)) throw new Error(t("The channel {id} already exists.", { id }));
-      await post("/channel", { channel_id: id, channel_type: Number(type), subscribers: parseUids(uids) });
+      await post("/channel", { channel_id: id, channel_type: Number(type), subscribers: parseUids(uids), keep_flags: 1 });
       openPage("channels", { id, type });
     },
   });
