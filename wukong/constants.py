@@ -31,6 +31,8 @@ health too."""
 
 API_VERSION_HEADER: Final = "X-Wukong-Api-Version"
 """With the value 2, a request gets the rules of WuKongIM v2.2.5, whatever `wukong.apiVersion` is."""
+MEMBERSHIP_HEADER: Final = "X-Wukong-Check-Membership"
+"""With the value 1, a request reads no channel for a user who has never been a member, which WuKongIM v2.2.5 allows."""
 
 
 class ChannelType(IntEnum):

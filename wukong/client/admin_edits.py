@@ -20,6 +20,7 @@ from wukong.client.models import (
     ReadersPage,
 )
 from wukong.client.requests import Json, api_version_2, channel_body
+from wukong.constants import ChannelType
 
 RETRY_DELAYS_S: Final = (0.5, 1.0, 2.0)
 """Pauses before a request of a change is repeated, when its outcome is unknown."""
@@ -47,13 +48,16 @@ class EditMethods(AdminTransport, ABC):
         """
         channel = channel_body(channel_id, channel_type, login_uid=login_uid)
         edit = {**channel, "message_id": str(message_id), "payload": b64encode(payload_bytes(payload)).decode()}
+        # A former member would not get the newest version. Only a chat of two needs its user.
+        reader = login_uid if channel_type in (ChannelType.PERSON, ChannelType.AGENT) else ""
+        lookup = {**channel, "login_uid": reader, "message_ids": [message_id]}
         conflicts_left = CONFLICTS_LIMIT_COUNT if expected_version is None else 1
         while True:
             version = expected_version
             if version is None or self.content_epoch is None:
                 # The response has the epoch. If it lacks the message, the server refuses the edit with the reason.
                 with api_version_2():
-                    page = await self._repeat(MessageRowsPage, "/messages", {**channel, "message_ids": [message_id]})
+                    page = await self._repeat(MessageRowsPage, "/messages", lookup)
                 if version is None:
                     version = page.messages[0].version if page.messages else 0
             expected = {"expected_version": str(version), "expected_content_epoch": str(self.content_epoch or 0)}

@@ -12,6 +12,7 @@ from wukong.channel.messages.views.dialects import Dialect
 from wukong.channel.schema.effects import decode_message
 from wukong.channel.schema.row_keys import channel_of_part
 from wukong.channel.schema.rows import Head, decode_user
+from wukong.channel.users.blocks import blocked_uids
 from wukong.limits import KIB
 from wukong.node.chat_lists import Chat
 from wukong.util.work_queue import TimeSlice
@@ -43,6 +44,7 @@ class ChatViews:
         self.time_slice = TimeSlice()
         """Shared by the steps that order a list, which would otherwise each begin a new slice without a pause."""
         self._dialect, self._is_blocked, self._is_for_sync = dialect, is_blocked, is_for_sync
+        self._blocked_uids = () if is_blocked is None else blocked_uids(slots.local_state(uid), uid)
         self._states = slots.local_states
         self._kept: dict[Chat, Access] = {}
 
@@ -61,7 +63,9 @@ class ChatViews:
         slot, part = chat
         state, row = self._states[slot], None if raw_row is None else decode_user(raw_row)
         channel = channel_of_part(part)
-        return Access(state, channel, part, head, self.uid, row, self._dialect, self._is_blocked, state.index)
+        view = Access(state, channel, part, head, self.uid, row, self._dialect, self._is_blocked, state.index)
+        view.blocked_uids = self._blocked_uids
+        return view
 
     def keep(self, chat: Chat, view: Access) -> bool:
         """Keep a view for `with_last_messages`, and return whether there was room for it."""

@@ -6,17 +6,31 @@ import msgspec
 
 from wukong.channel.messages.messages import last_sent_seq
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.formats import FORGOTTEN_AUTHORS_FORMAT, FORGOTTEN_HISTORY_FORMAT
+from wukong.channel.schema.formats import FORGOTTEN_AUTHORS_FORMAT, FORGOTTEN_HISTORY_FORMAT, FORGOTTEN_LEAVING_FORMAT
 from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import State
 
 _DIGEST_BYTES = 16
-_decode_seqs = msgspec.msgpack.Decoder(tuple[int, int]).decode
 
 
-def mark_forgotten(state: State, part: bytes, head: Head, uid: str) -> None:
-    """Store where a channel ended when a user's row in it was deleted, under a key that does not contain the uid."""
-    if state.settings.format >= FORGOTTEN_HISTORY_FORMAT:
+class _Mark(msgspec.Struct, array_like=True, gc=False):
+    last_seq: int
+    cmd_seq: int
+    left_seq: int = 0
+    """The last message of the user's membership; -1 if they had none. Format 16, so older marks grant nothing."""
+
+
+_decode_mark = msgspec.msgpack.Decoder(_Mark).decode
+
+
+def mark_forgotten(state: State, part: bytes, head: Head, uid: str, left_seq: int = -1) -> None:
+    """Store where a channel ended when a user's row in it was deleted, under a key that does not contain the uid.
+
+    left_seq: the last message of their membership, if the row had one."""
+    if state.settings.format >= FORGOTTEN_LEAVING_FORMAT:
+        left_seq = max(left_seq, forgotten_left_seq(state, part, uid))
+        state.put(_forgotten_key(part, uid), encode(_Mark(head.last_seq, head.cmd_seq, left_seq)))
+    elif state.settings.format >= FORGOTTEN_HISTORY_FORMAT:
         state.put(_forgotten_key(part, uid), encode((head.last_seq, head.cmd_seq)))
 
 
@@ -35,8 +49,19 @@ def was_forgotten(state: State, part: bytes, uid: str) -> bool:
 
 def forgotten_seqs(state: State, part: bytes, uid: str) -> tuple[int, int] | None:
     """The last seqs of a channel's messages and command messages when a uid was marked, or None."""
-    mark = state.get(_forgotten_key(part, uid))
-    return None if mark is None else _decode_seqs(mark)
+    mark = _read_mark(state, part, uid)
+    return None if mark is None else (mark.last_seq, mark.cmd_seq)
+
+
+def forgotten_left_seq(state: State, part: bytes, uid: str) -> int:
+    """The last message of the membership of a forgotten holder of a uid; -1 if none was a member."""
+    mark = _read_mark(state, part, uid)
+    return -1 if mark is None else mark.left_seq
+
+
+def _read_mark(state: State, part: bytes, uid: str) -> _Mark | None:
+    row = state.get(_forgotten_key(part, uid))
+    return None if row is None else _decode_mark(row)
 
 
 def _forgotten_key(part: bytes, uid: str) -> bytes:

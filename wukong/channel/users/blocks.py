@@ -1,5 +1,8 @@
 """A user's blocks: the denylist of the channel of type 1 whose id is their uid. The back end changes it as well."""
 
+from collections.abc import Callable
+from typing import Final
+
 from wukong.channel.access_lists import list_subjects, update_list
 from wukong.channel.commands import LIST_DENY, OP_ADD, OP_REMOVE, BlockUser, UpdateList
 from wukong.channel.guards.subjects import Subject
@@ -9,18 +12,40 @@ from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import rule
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.formats import IN_APP_MODERATION_FORMAT
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.channel.schema.replies import DONE, NOT_ALLOWED, TOO_MANY_BLOCKS, Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.channel.users import daily_limits
-from wukong.constants import PERSON
+from wukong.constants import AGENT, CUSTOMER_SERVICE, PERSON, VISITORS
 from wukong.limits import MAX_BLOCKS_PER_USER
+
+TYPES_NAMING_USERS: Final = (CUSTOMER_SERVICE, VISITORS, AGENT)
 
 
 def has_blocked(state: State, uid: str, other: str) -> bool:
     """Whether a user has blocked another. state: the slot of `uid`."""
     return state.get(_prefix(uid) + other.encode()) is not None
+
+
+def blocked_uids(state: State, uid: str) -> tuple[str, ...]:
+    """The first MAX_BLOCKS_PER_USER users whom a user has blocked. state: the slot of `uid`."""
+    head, prefix = state.peek_head(channel_part(ChannelId(PERSON, uid))), _prefix(uid)
+    if head is None or not head.denied:
+        return ()
+    rows = state.scan(prefix, row_keys.prefix_end(prefix), limit=MAX_BLOCKS_PER_USER)
+    return tuple(key[len(prefix) :].decode() for key, _ in rows)
+
+
+def named_recipients(channel: ChannelId) -> tuple[str, ...]:
+    """The users whom a channel's id names, but whose blocks are not copied to its slot as for a one-to-one chat."""
+    return implicit_members(channel) if channel.type in TYPES_NAMING_USERS else ()
+
+
+def is_blocked_in(state_of: Callable[[str], State], channel: ChannelId, uid: str) -> bool:
+    """Whether one of a channel's `named_recipients` has blocked a user. It reads their slots, so apply cannot ask."""
+    owners = [each for each in named_recipients(channel) if has_blocked(state_of(each), each, uid)]
+    return any(may_be_blocked(state_of(each), each, uid) for each in owners)
 
 
 def blocks_version(state: State, uid: str) -> int | None:

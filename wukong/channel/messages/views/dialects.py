@@ -11,7 +11,7 @@ class Checks(Enum):
     """What the server checks before a user reads or changes something."""
 
     NOTHING = auto()
-    """The back end has to."""
+    """The back end has to. Only a former member's history ends where they left."""
     MEMBERSHIP = auto()
     """The user is a member, and the channel is not disbanded."""
     PERMISSIONS = auto()
@@ -68,6 +68,8 @@ class Dialect(NamedTuple):
     """Erased and recalled messages count as unread."""
     lists_rooms: bool
     """Live rooms and temporary channels are listed for members who have a conversation."""
+    refuses_strangers: bool = False
+    """With `Checks.NOTHING`: only members, former members and system accounts may read."""
 
 
 # apply judges a user's commands by the first seven rows of CALLS, so a change there needs a new log format.
@@ -90,6 +92,9 @@ _TABLE: Final[dict[str, tuple[Any, Any, Any]]] = {
 # fmt: on
 
 V2, V3, CALLS = (Dialect(**dict(zip(_TABLE, column, strict=True))) for column in zip(*_TABLE.values(), strict=True))
+
+V2_FOR_MEMBERS: Final = V2._replace(refuses_strangers=True)
+"""V2 for a request that asks for the membership check, as our SDKs do."""
 
 STORED: Final = V2._replace(lists_system_chat=True, lists_opened_chats=False)
 """V2 for operators and plugins, whose lists have the conversations as they are stored."""

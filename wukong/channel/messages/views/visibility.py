@@ -83,6 +83,15 @@ def visibility_of(
     return Visibility(False, first_seq, row.updated_ms if next_ms is None else min(row.updated_ms, next_ms))
 
 
+def has_left(state: State, part: bytes, row: UserRow | None) -> bool:
+    """Whether a row is that of a former member."""
+    if row is None or row.until_seq < 0:
+        return False
+    # A stranger who marks a channel as read gets a row that is ended and read from the start. So may imported users.
+    is_like_stranger = row.has_conversation and row.updated_ms == row.created_ms and row.read_seq >= row.until_seq
+    return not is_like_stranger or row.until_seq <= imported_seq(state, part, is_cmd=False)
+
+
 def seq_before_membership(head: Head, row: UserRow | None, *, is_cmd: bool = False) -> int:
     """The channel's last seq when a subscriber last joined it. For all other users, its present last seq."""
     if row is None or not row.is_member:

@@ -9,6 +9,9 @@ import type { Message } from "../message.js";
 import type { MessageStore } from "./message-store.js";
 import type { ChangedEntry, OwnChanges } from "./own-changes.js";
 
+/** As the server, the count leaves out only this many messages of blocked users. */
+const HIDDEN_LIMIT_COUNT = 1_000;
+
 export class ChatEntry {
   /** Undefined while the chat is not in the user's list. */
   server: Entry | undefined;
@@ -21,6 +24,8 @@ export class ChatEntry {
   #store: MessageStore;
   #changes: OwnChanges;
   #ownSeq = 0;
+  /** The messages of blocked users that are newer than the entry. */
+  #hiddenSeqs: number[] = [];
 
   constructor(store: MessageStore, changes: OwnChanges) {
     this.#store = store;
@@ -46,13 +51,18 @@ export class ChatEntry {
     const { unread = 0, last_seq: lastSeq = this.beginSeq ?? position } = this.server ?? {};
     // The difference alone would also count the messages from while the user was no member.
     const unreadInEntry = Math.min(unread, Math.max(lastSeq - this.readSeq, 0));
-    return unreadInEntry + Math.max(position - Math.max(lastSeq, this.readSeq), 0);
+    const countedSeq = Math.max(lastSeq, this.readSeq);
+    const hiddenCount = this.#hiddenSeqs.filter((seq) => seq > countedSeq).length;
+    return unreadInEntry + Math.max(position - countedSeq - hiddenCount, 0);
   }
 
-  onMessage(seq: number, isOwn: boolean): void {
+  onMessage(seq: number, isOwn: boolean, isShown: boolean): void {
     this.beginSeq ??= seq - 1;
     if (isOwn) {
       this.#ownSeq = seq;
+    } else if (!isShown) {
+      const later = this.#hiddenSeqs.filter((each) => each > (this.server?.last_seq ?? 0) && each !== seq);
+      this.#hiddenSeqs = [...later, seq].slice(-HIDDEN_LIMIT_COUNT);
     }
   }
 
@@ -67,5 +77,6 @@ export class ChatEntry {
     this.beginSeq = undefined;
     this.#changes.forget(() => true);
     this.#ownSeq = 0;
+    this.#hiddenSeqs = [];
   }
 }
