@@ -155,6 +155,8 @@ class Calls(ModelState):
         if needs_author and stored.message.flags & LOCKED:
             return MESSAGE_LOCKED
         if isinstance(command, commands.RecallMessage):
+            if self._is_too_late_to_recall(channel, stored):
+                return NOT_FOUND
             return OK if stored.message.revoker else self._age_reason(channel, "recall_s", stored)
         if isinstance(command, commands.React):
             is_post = command.emoji and command.is_text and self.settings.format >= 11
@@ -199,9 +201,15 @@ class Calls(ModelState):
             return self._sending_reason(channel, uid)
         if uid in channel.deny:
             return DENIED
+        if self._is_too_late_to_recall(channel, stored):
+            return NOT_FOUND
         if stored.message.from_uid == uid:
             return MESSAGE_LOCKED if stored.message.flags & LOCKED else OK
         return replies.TARGET_IS_MODERATOR if stored.message.from_uid in channel.moderators else OK
+
+    def _is_too_late_to_recall(self, channel: Channel, stored: Stored) -> bool:
+        is_disbanded = channel.info is not None and channel.info.disband
+        return is_disbanded and self.settings.format >= 16 and not stored.message.revoker
 
     def _sending_reason(self, channel: Channel, uid: str) -> int:
         reason = self.permission(channel, uid, is_cmd=False, trusted=False, was_member=True)

@@ -52,6 +52,15 @@ test("a download ends with its signal, takes no other server's page, and keeps t
   await assert.rejects(server.api.downloadFile("secret"), { message: /^(?!.*secret)no response/ });
 });
 
+test("requests keep omitted flags, and ask for the membership check", async (context) => {
+  const { api, requests } = serve(context, () => Response.json({ status: 200 }));
+  await api.channel({ channel_id: "lunch", channel_type: 2 });
+  await api.channelInfo({ channel_id: "lunch", channel_type: 2, send_ban: 1 });
+  for (const { json, headers } of requests) {
+    assert.deepEqual([json.keep_flags, headers["X-Wukong-Check-Membership"]], [1, "1"]);
+  }
+});
+
 test("an edit has the version and epoch of an unchecked read, and gives up after ten conflicts", async (context) => {
   const page = { start_message_seq: 0, messages: [{ version: "4" }] };
   const { api, requests } = serve(context, ({ path }) => {

@@ -57,6 +57,16 @@ chatTest("beyond the limit, a blank chat marks nothing until loadOlder has found
   assert.deepEqual([textsOf(chat), chat.unread], [["hello"], 0]);
 });
 
+chatTest("the pushes of a blocked user are not unread", async (world, team) => {
+  flood(world, team, 0);
+  const { chat } = await world.start();
+  for (const row of [...team.fill(3, "troll"), team.store("bye"), ...team.fill(1, "troll")]) {
+    team.push(row);
+  }
+  await world.pass();
+  assert.equal(chat.unread, 2);
+});
+
 chatTest("a blank chat can be marked if all of its unread messages are hidden", async (world, team) => {
   flood(world, team, 800);
   team.state.read_seq = 700;

@@ -67,7 +67,7 @@ async def test_devices_agree_that_the_mentions_of_blocked_users_mark_no_chat(api
     assert (await synced_entry(device, user))["mention_seq"] == 3
 
 
-async def test_a_block_keeps_the_tags_of_chats_without_mentions(api: Api) -> None:
+async def test_a_block_keeps_the_tags_of_chats_without_messages(api: Api) -> None:
     for name in ("g", "quiet"):
         await create_group(api, "a", "b", channel_id=name)
     await mention(api, "a", all=1)

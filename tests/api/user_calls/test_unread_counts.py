@@ -1,4 +1,4 @@
-"""Erased and recalled messages in the unread counts of calls."""
+"""Erased and recalled messages, and those of blocked users, in the unread counts of calls."""
 
 import json
 from base64 import b64encode
@@ -47,6 +47,21 @@ async def test_removed_messages_leave_no_count_and_no_mention_but_edited_ones_do
     assert conversation["unread"] == 3, "the routes count as WuKongIM does"
     await send(api)
     assert await unread(api) == 1
+
+
+@pytest.mark.parametrize("other_blocks", [[], [*"uvwxyz"]])
+async def test_a_blocked_users_messages_are_not_unread_until_the_block_ends(api: Api, other_blocks: list[str]) -> None:
+    await create_group(api, "a", "b", "c")
+    recalled, _ = await send_many(api, 2)
+    await send(api, from_uid="c")
+    await send(api)
+    await User(api, "a").in_group("recall", message_id=recalled)
+    blocks = {"channel_id": "b", "channel_type": 1, "uids": ["a", *other_blocks]}
+    for path, count in (("/channel/blacklist_add", 1), ("/channel/blacklist_remove", 3)):
+        have = tags((await User(api).call("sync"))["chats"])
+        await api.post(path, blocks)
+        assert [each["unread"] for each in (await User(api).call("sync", have=have))["chats"]] == [count]
+        assert await unread(api) == count
 
 
 @pytest.mark.slow

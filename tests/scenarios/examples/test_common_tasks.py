@@ -152,9 +152,7 @@ async def test_the_filter_rejects_contact_details_but_no_urls(
             await buyer.send(deal.group, GROUP, payload)
 
 
-async def test_a_read_only_chat_needs_its_rule_to_prevent_recalls(
-    tasks: SimpleNamespace, deal: SimpleNamespace
-) -> None:
+async def test_nobody_sends_or_recalls_in_a_read_only_chat(tasks: SimpleNamespace, deal: SimpleNamespace) -> None:
     message = await post(tasks, deal, "I agree")
     await tasks.make_read_only(deal.group)
     assert await count_history(tasks, deal, deal.seller) == 1
@@ -163,9 +161,6 @@ async def test_a_read_only_chat_needs_its_rule_to_prevent_recalls(
             await buyer.send(deal.group, GROUP, text_payload("I don't"))
     with pytest.raises(ApiRefused):
         await tasks.admin.user_call(deal.buyer, "recall", message)
-
-    await tasks.admin.set_rules(deal.group, recall_seconds=None)
-    await tasks.admin.user_call(deal.buyer, "recall", message)
 
 
 async def test_a_one_to_one_message_is_rejected(tasks: SimpleNamespace, deal: SimpleNamespace) -> None:

@@ -17,21 +17,21 @@ class _Mark(msgspec.Struct, array_like=True, gc=False):
     last_seq: int
     cmd_seq: int
     left_seq: int = 0
-    """The last message of the user's membership; -1 if they had none. Format 16, so older marks grant nothing."""
+    """The last message of the user's membership. Format 16, and only stored if there is one."""
 
 
 _decode_mark = msgspec.msgpack.Decoder(_Mark).decode
 
 
-def mark_forgotten(state: State, part: bytes, head: Head, uid: str, left_seq: int = -1) -> None:
+def mark_forgotten(state: State, part: bytes, head: Head, uid: str, left_seq: int = 0) -> None:
     """Store where a channel ended when a user's row in it was deleted, under a key that does not contain the uid.
 
     left_seq: the last message of their membership, if the row had one."""
-    if state.settings.format >= FORGOTTEN_LEAVING_FORMAT:
-        left_seq = max(left_seq, forgotten_left_seq(state, part, uid))
-        state.put(_forgotten_key(part, uid), encode(_Mark(head.last_seq, head.cmd_seq, left_seq)))
-    elif state.settings.format >= FORGOTTEN_HISTORY_FORMAT:
-        state.put(_forgotten_key(part, uid), encode((head.last_seq, head.cmd_seq)))
+    if state.settings.format < FORGOTTEN_HISTORY_FORMAT:
+        return
+    left_seq = max(left_seq, forgotten_left_seq(state, part, uid) or 0)
+    tail = (left_seq,) if left_seq and state.settings.format >= FORGOTTEN_LEAVING_FORMAT else ()
+    state.put(_forgotten_key(part, uid), encode((head.last_seq, head.cmd_seq, *tail)))
 
 
 def is_unmarked_author(state: State, part: bytes, uid: str) -> bool:
@@ -53,10 +53,10 @@ def forgotten_seqs(state: State, part: bytes, uid: str) -> tuple[int, int] | Non
     return None if mark is None else (mark.last_seq, mark.cmd_seq)
 
 
-def forgotten_left_seq(state: State, part: bytes, uid: str) -> int:
-    """The last message of the membership of a forgotten holder of a uid; -1 if none was a member."""
+def forgotten_left_seq(state: State, part: bytes, uid: str) -> int | None:
+    """The last message that a forgotten holder of a uid may have got as a member, or 0. None without a mark."""
     mark = _read_mark(state, part, uid)
-    return -1 if mark is None else mark.left_seq
+    return None if mark is None else mark.left_seq
 
 
 def _read_mark(state: State, part: bytes, uid: str) -> _Mark | None:

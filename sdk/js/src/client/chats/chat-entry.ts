@@ -56,11 +56,11 @@ export class ChatEntry {
     return unreadInEntry + Math.max(position - countedSeq - hiddenCount, 0);
   }
 
-  onMessage(seq: number, isOwn: boolean, isShown: boolean): void {
+  onMessage(seq: number, isOwn: boolean, isHidden: boolean): void {
     this.beginSeq ??= seq - 1;
     if (isOwn) {
       this.#ownSeq = seq;
-    } else if (!isShown) {
+    } else if (isHidden) {
       const later = this.#hiddenSeqs.filter((each) => each > (this.server?.last_seq ?? 0) && each !== seq);
       this.#hiddenSeqs = [...later, seq].slice(-HIDDEN_LIMIT_COUNT);
     }
