@@ -20,6 +20,7 @@ from wukong.client import (
     AdminClient,
     ApiRefused,
     ApiUnavailable,
+    BatchRefused,
     BatchResult,
     Conversation,
     Forgotten,
@@ -168,9 +169,9 @@ QUERIES: list[tuple[str, Any, Call, Any]] = [
     ("POST /message/send", SENT, lambda admin: admin.send_message("g", 2, "x"), Accepted(5, "n")),
     (
         "POST /message/sendbatch",
-        {"fail_uids": ["b"], "reason": ["no"]},
+        {"fail_uids": [], "reason": []},
         lambda admin: admin.send_batch(["a", "b"], "x", from_uid="s"),
-        BatchResult(["b"], ["no"]),
+        BatchResult([], []),
     ),
     (
         "POST /channel/messagesync",
@@ -267,6 +268,24 @@ async def test_a_user_who_cannot_log_in_is_put_on_no_list(unused_address: str) -
         for call in (*calls, admin.create_channel("g", subscribers=uids), admin.set_temp_subscribers("t", uids)):
             with pytest.raises(ValueError, match="ann@example"):
                 await call
+
+
+async def test_a_batch_that_misses_a_recipient_raises_and_names_the_recipient() -> None:
+    answers = {"/message/sendbatch": (200, {"fail_uids": ["b"], "reason": ["no"]})}
+    with pytest.raises(BatchRefused, match="b: no") as caught:
+        await call_api(answers, lambda admin: admin.send_batch(["a", "b"], "x", from_uid="s"))
+    assert (caught.value.fail_uids, caught.value.reasons) == (["b"], ["no"])
+
+
+async def test_a_command_to_listed_users_has_its_number_and_raises_if_it_is_rejected() -> None:
+    def send(admin: AdminClient) -> Awaitable[None]:
+        return admin.send_command_to(["a"], "x", client_msg_no="n")
+
+    _, request = await call_api({"/message/send": OK}, send)
+    assert request.body["client_msg_no"] == "n"
+    rejected = {"status": 200, "data": {"message_id": 5, "client_msg_no": "n", "reason": 25}}
+    with pytest.raises(ApiRefused, match="reason 25"):
+        await call_api({"/message/send": (200, rejected)}, send)
 
 
 async def test_requests_contain_the_manager_token() -> None:

@@ -132,6 +132,11 @@ test("a refusal that comes with HTTP 200 is an error", async (context) => {
     ["message", { status: 404 }, { status: 404, reason: 0, message: "/message: not found" }],
     ["messageSend", { ...OK, data: { reason: 24 } }, { status: 403, reason: 24, message: /disbanded/ }],
     ["messageSend", { ...OK, data: { reason: 4 } }, { status: 403, reason: 4, message: /refused \(reason 4\)/ }],
+    [
+      "messageSendbatch",
+      { fail_uids: ["ben"], reason: ["no"] },
+      { status: 403, code: "batch_refused", failures: [{ uid: "ben", reason: "no" }], message: /ben: no/ },
+    ],
   ]) {
     server.answer = () => answer;
     await assert.rejects(server.api[name]({}), { ...common, ...expected });

@@ -254,6 +254,17 @@ async def test_a_command_to_more_users_than_a_command_holds_reaches_each_once() 
         assert [len(await api.post("/message/sync", {"uid": uid})) for uid in uids] == [1] * 25
 
 
+@pytest.mark.parametrize("no_persist", [0, 1])
+@pytest.mark.parametrize("uids", [["a", "b"], ["a", "b", "c", "d", "e"]], ids=["one message", "several"])
+async def test_a_retried_command_reaches_each_listed_user_once(no_persist: int, uids: list[str]) -> None:
+    async with Api(await Stack().start(Settings(members_per_command=2, format=NEWEST_FORMAT))) as api:
+        body = {"payload": PAYLOAD, "header": COMMAND | {"no_persist": no_persist}, "client_msg_no": "n"}
+        first, retry, _ = [await api.post("/message/send", body | {"subscribers": to}) for to in (uids, uids, ["z"])]
+        assert first == retry
+        sent_to = [uid for effect in api.stack.effects_of(FanOut) for uid in effect.message.recipients or ()]
+        assert sent_to == [*uids, "z"]
+
+
 async def test_a_batch_reaches_all_valid_uids_and_returns_the_others_with_a_reason(api: Api) -> None:
     body = {"from_uid": "a", "subscribers": ["b", "x@y", "c", " ", "b"], "payload": PAYLOAD}
     assert await api.post("/message/sendbatch", body) == {"fail_uids": ["x@y"], "reason": [INVALID_ID]}

@@ -7,6 +7,10 @@ export interface ApiErrorDetails {
     isOutcomeUnknown?: boolean | undefined;
     retryAfterMs?: number | undefined;
     incomplete?: boolean | undefined;
+    failures?: {
+        uid: string;
+        reason: string;
+    }[] | undefined;
     cause?: unknown;
 }
 /** A request to the HTTP API, or a user's call, was refused or got no answer. */
@@ -23,6 +27,11 @@ export declare class ApiError extends Error {
     readonly retryAfterMs?: number | undefined;
     /** With status 503: a search has found nothing so far, and some messages aren't searchable yet. */
     readonly incomplete?: boolean | undefined;
+    /** With the code "batch_refused": the recipients who didn't get the message. All others did. */
+    readonly failures?: {
+        uid: string;
+        reason: string;
+    }[] | undefined;
     constructor(text?: string, details?: ApiErrorDetails);
 }
 /** Whether a search has failed because some messages aren't searchable yet. */

@@ -14,6 +14,8 @@ export class ApiError extends Error {
     retryAfterMs;
     /** With status 503: a search has found nothing so far, and some messages aren't searchable yet. */
     incomplete;
+    /** With the code "batch_refused": the recipients who didn't get the message. All others did. */
+    failures;
     constructor(text, details = {}) {
         super(text, details.cause ? { cause: details.cause } : undefined);
         this.name = "ApiError";
@@ -23,6 +25,7 @@ export class ApiError extends Error {
         this.isOutcomeUnknown = details.isOutcomeUnknown ?? false;
         this.retryAfterMs = details.retryAfterMs;
         this.incomplete = details.incomplete;
+        this.failures = details.failures;
     }
 }
 /** Whether a search has failed because some messages aren't searchable yet. */

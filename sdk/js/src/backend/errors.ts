@@ -7,6 +7,7 @@ export interface ApiErrorDetails {
   isOutcomeUnknown?: boolean | undefined;
   retryAfterMs?: number | undefined;
   incomplete?: boolean | undefined;
+  failures?: { uid: string; reason: string }[] | undefined;
   cause?: unknown;
 }
 
@@ -24,6 +25,8 @@ export class ApiError extends Error {
   readonly retryAfterMs?: number | undefined;
   /** With status 503: a search has found nothing so far, and some messages aren't searchable yet. */
   readonly incomplete?: boolean | undefined;
+  /** With the code "batch_refused": the recipients who didn't get the message. All others did. */
+  readonly failures?: { uid: string; reason: string }[] | undefined;
 
   constructor(text?: string, details: ApiErrorDetails = {}) {
     super(text, details.cause ? { cause: details.cause } : undefined);
@@ -34,6 +37,7 @@ export class ApiError extends Error {
     this.isOutcomeUnknown = details.isOutcomeUnknown ?? false;
     this.retryAfterMs = details.retryAfterMs;
     this.incomplete = details.incomplete;
+    this.failures = details.failures;
   }
 }
 

@@ -1,4 +1,5 @@
 /** One route of the HTTP API: how its path is filled, and how its answer is recognized. */
+import type { BatchShape } from "../routes.js";
 import { ApiError } from "./errors.js";
 import { type Kinds, parseAnswer } from "./json.js";
 import type { HttpAnswer } from "./transport.js";
@@ -67,6 +68,9 @@ export function readAnswer(route: Route, { response, text }: HttpAnswer): unknow
   if (route.isText || !answers.some((form) => hasForm(answer, form))) {
     throw foreignAnswerError(response);
   }
+  if (route.path === "/message/sendbatch") {
+    checkBatch(answer as Partial<BatchShape>);
+  }
   return route.hasOkForEmpty && !Array.isArray(answer) ? [] : answer;
 }
 
@@ -81,6 +85,15 @@ function checkSoftStatus({ path, hasSoftStatus }: Route, answer: unknown): void 
   }
   const text = `${path}: ${SOFT_REFUSALS[status] ?? "refused"} (reason ${status})`;
   throw new ApiError(text, { status: 403, reason: status });
+}
+
+function checkBatch({ fail_uids, reason }: Partial<BatchShape>): void {
+  const failures = (fail_uids ?? []).map((uid, index) => ({ uid, reason: reason?.[index] ?? "" }));
+  const [first] = failures;
+  if (first) {
+    const text = `${failures.length} of the recipients didn't get the message, such as ${first.uid}: ${first.reason}`;
+    throw new ApiError(`/message/sendbatch: ${text}`, { status: 403, code: "batch_refused", failures });
+  }
 }
 
 function hasForm(answer: unknown, form: string): boolean {
