@@ -25,6 +25,8 @@ from tests.support.server import ROOT, ServerProcess
 
 pytestmark = pytest.mark.timeout(240)
 PICTURE = (ROOT / "docs/images/demo-light-1280.png").read_bytes()
+SMALL_PICTURE = (ROOT / "tests/support/media_samples/plain.webp").read_bytes()
+"""The elements send this picture as it is, without a thumbnail."""
 VIDEO = Path(__file__).with_name("ball.webm").read_bytes()
 PLAY_FIRST_VIDEO = """void (() => {
     const play = () => video.play().catch(() => {});
@@ -120,24 +122,24 @@ async def test_a_picture_sent_offline_survives_a_reload_arrives_once_and_goes_wi
     site.offline_uids.add(site.ann)
     await ann.evaluate("client.reconnect()")
     await ann.expect("texts('.connection')", ["Offline, reconnecting…"])
-    await send_from_page(ann, tmp_path / "午饭 #1.png", PICTURE)
+    await send_from_page(ann, tmp_path / "午饭 #1.webp", SMALL_PICTURE)
     await ann.type(f"look{ENTER}")
     await ann.expect("all('.message.sending').length", 2)
     await ann.expect(STORED_FILES_AND_MESSAGES, [1, 2])
 
     await ann.open(site.page_url(site.ann))
     await ann.expect("all('.message.sending').length", 2)
-    await ann.expect(PICTURE_WIDTHS, [1280])
+    await ann.expect(PICTURE_WIDTHS, [64])
     site.offline_uids.clear()
     await ann.evaluate("client.resume()")
     await ann.expect("all('.message.sent').length", 2)
     await ann.expect(
-        "all('.preview img').map((each) => [each.alt, each.src[0], each.naturalWidth])", [["午饭 #1.png", "h", 1280]]
+        "all('.preview img').map((each) => [each.alt, each.src[0], each.naturalWidth])", [["午饭 #1.webp", "b", 64]]
     )
     await expect(ben.locator(".message")).to_contain_text(["", "look"])
-    await expect(ben.get_by_alt_text("午饭 #1.png")).to_have_js_property("naturalWidth", 1280)
-    address = await ann.evaluate("all('.preview img')[0].src")
-    assert await download(address) == PICTURE
+    await expect(ben.get_by_alt_text("午饭 #1.webp")).to_have_js_property("naturalWidth", 64)
+    address = await ann.evaluate("inbox.chat.messages[0].image.url")
+    assert await download(address) == SMALL_PICTURE
     assert await ann.evaluate("inbox.chat.lastMessage.messageSeq") == 2
 
     await ann.evaluate("void inbox.chat.recall(inbox.chat.messages[0])")
@@ -150,14 +152,14 @@ async def test_a_second_tab_requests_a_picture_only_once_it_is_acknowledged(
     site: Site, ann: DrivenPage, tmp_path: Path
 ) -> None:
     await ann.evaluate(HOLD_PACKETS)
-    await send_from_page(ann, tmp_path / "photo.png", PICTURE)
+    await send_from_page(ann, tmp_path / "photo.webp", SMALL_PICTURE)
     await ann.expect("window.isUploaded && held.length > 0")
     await ann.open_tab(site.page_url(site.ann))
     await ann.expect("window.client?.isLoaded && all('.message').length", 1)
     assert await ann.evaluate("all('.sending img[src^=http]').length") == 0
 
     await ann.evaluate("new BroadcastChannel('release').postMessage('')")
-    await ann.expect("all('.message.sent img[src^=http]').map((each) => each.naturalWidth)", [1280])
+    await ann.expect("all('.message.sent img[src^=http]').map((each) => each.naturalWidth)", [64])
     await ann.expect(FILE_REQUESTS, 1)
     assert await ann.evaluate("all('.message').length") == 1
 
