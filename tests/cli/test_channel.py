@@ -68,8 +68,8 @@ def test_ids_in_other_scripts_get_no_warning(on_node: RunWukong, name: str) -> N
 def test_commands_show_the_hints_of_the_server(on_node: RunWukong, name: str, caplog: pytest.LogCaptureFixture) -> None:
     assert on_node("send", name, "hello", "--uid", "ann", "--http").exit_code == 0
     assert "has no members except the sender" in caplog.text
-    assert on_node("channel", "add", name, "ann@example.com").exit_code == 0
-    assert "Use ids, not email addresses" in caplog.text
+    assert on_node("channel", "add", name, "ann ").exit_code == 0
+    assert "ends with a space" in caplog.text
 
 
 def test_json_output(on_node: RunWukong, name: str) -> None:
@@ -205,7 +205,7 @@ def test_commands_fail_if_the_type_of_a_chat_is_omitted(on_node: RunWukong, name
             result = on_node(*command.format(channel).split())
             assert result.exit_code and "type" in result.stderr, command
         assert f"--type {kind}" in on_node("history", channel).stderr
-    assert on_node("channel", "delete", name, "--type", "group").exit_code == 0
+    assert "of type 10" in on_node("channel", "delete", name, "--type", "group").stderr
 
 
 @pytest.mark.slow

@@ -200,8 +200,9 @@ async def test_listing_many_connections_does_not_block_the_event_loop(
 )
 async def test_closing_a_connection_leaves_the_others_open(api: Api, path: str, expected: tuple[object, ...]) -> None:
     await connected(api)
-    for uid, number, node in (("alice", 1, 7), ("alice", 2, 0), ("alice", 99, 0), ("", 1, 0)):
+    for uid, number, node in (("alice", 1, 7), ("alice", 2, 0), ("alice", 99, 0)):
         assert await api.post(path, {"uid": uid, "conn_id": number, "node_id": node}) == OK
+    assert "uid is missing" in await api.refused(path, {"conn_id": 1})
     assert api.stack.connections.calls == []
     assert await api.post(path, {"uid": "alice", "conn_id": 1, "node_id": NODE_ID, "op_node_id": NODE_ID}) == OK
     assert api.stack.connections.calls == [expected]

@@ -170,6 +170,7 @@ async def test_a_channels_own_policy_replaces_the_default_of_its_type(api: Api) 
     for channel in (G, OTHER):
         await write(api, 5, channel=channel)
     await keep_type(api, 4, count=1)
+    await api.post("/channel", {"channel_id": "g", "channel_type": 4})
     await keep(api, ChannelId(4, "g"), count=1)
     assert await run(api) == (0, 1), "of another type"
     await keep_type(api, 2, count=2)
