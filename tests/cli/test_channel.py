@@ -158,7 +158,9 @@ def test_commands_print_what_changed(on_node: RunWukong, name: str) -> None:
     on_node("send", name, "minutes", "--uid", "ann")
     assert [output("delete"), output("delete")] == ["closed", "was closed already"]
     assert "the channel is closed" in output("add", "ann")
-    assert output("create", "cid") == "existed already, reopened; 1 member added; keeps its 2 members; 1 message so far"
+    assert output("create").startswith("existed already, still closed")
+    reopened = "existed already, reopened; 1 member added; keeps its 2 members; 1 message so far"
+    assert output("create", "cid", "--reopen") == reopened
     assert output("create", "cid", "dan", "--reset") == "existed already; 1 member added; 2 removed; 1 message so far"
 
 
@@ -234,10 +236,11 @@ def test_delete_says_how_to_stop_the_users_of_a_channel_that_stays_open(
     assert on_node("send", name, "hello", "-u", name, "-t", kind).exit_code == 1
 
 
-def test_create_says_that_it_lifts_a_send_ban(on_node: RunWukong, node: ServerProcess, name: str) -> None:
+def test_create_lifts_a_send_ban_only_on_request(on_node: RunWukong, node: ServerProcess, name: str) -> None:
     async def ban() -> None:
         async with AdminClient(node.http_url) as admin:
             await admin.create_channel(name, send_ban=True)
 
     asyncio.run(ban())
-    assert ["send ban lifted" in on_node("channel", "create", name).stdout for _ in range(2)] == [True, False]
+    outputs = [on_node("channel", "create", name, *options).stdout for options in ([], ["--reopen"], ["--reopen"])]
+    assert ["send ban lifted" in each for each in outputs] == [False, True, False]

@@ -61,7 +61,6 @@ MESSAGE = Message(
     payload=b'{"type":1,"content":"hi"}',
     flags=2,
 )
-FLAGS = {"large": 0, "ban": 0, "disband": 0, "send_ban": 0, "allow_stranger": 0}
 GROUP = {"channel_id": "g", "channel_type": 2}
 CONVERSATION = {
     "channel_id": "u2",
@@ -98,12 +97,12 @@ CHANGES: list[tuple[str, Any, Call]] = [
     ("/conn/remove", {"uid": "u", "conn_id": 3, "node_id": 0}, lambda admin: admin.remove_connection("u", 3)),
     (
         "/channel",
-        {**GROUP, **FLAGS, "ban": 1, "reset": 1, "subscribers": ["a", "b"]},
+        {**GROUP, "keep_flags": 1, "ban": 1, "reset": 1, "subscribers": ["a", "b"]},
         lambda admin: admin.create_channel("g", subscribers=["a", "b"], reset=True, ban=True),
     ),
     (
         "/channel/info",
-        {"channel_id": "u", "channel_type": 1, **FLAGS, "send_ban": 1},
+        {"channel_id": "u", "channel_type": 1, "keep_flags": 1, "send_ban": 1},
         lambda admin: admin.set_channel_info("u", 1, send_ban=True),
     ),
     ("/channel/delete", GROUP, lambda admin: admin.delete_channel("g")),
