@@ -15,6 +15,8 @@ from wukong.client import AdminClient, ApiRefused, ChannelType
         ("erase ann --channel '' --yes", "--channel"),
         ("erase ann --channel= --type person --yes", "--channel"),
         ("retention run ''", "CHANNEL"),
+        ("search noon --uid ''", "--uid"),
+        ("search noon --channel ''", "--channel"),
         ("moderate mute troll --in ''", "--in"),
         ("moderate unmute troll --in ''", "--in"),
         ("channel create lunch '' --reset", "UID"),
