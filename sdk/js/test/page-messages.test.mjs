@@ -379,3 +379,14 @@ pageTest("each line stops the answer of its own bot, whichever began first", asy
     ["3"],
   );
 });
+
+pageTest("an expired message leaves the screen, and doesn't keep its chat unread", async (page, world, team) => {
+  team.store("missed", "bob", { expire: 1 });
+  await page.open();
+  assert.deepEqual([page.read(".words"), team.state.read_seq], [[], 1]);
+  team.post("fleeting", "bob", { expire: 3 });
+  await page.settle();
+  assert.deepEqual(page.read(".words"), ["fleeting"]);
+  await world.pass(3_000);
+  assert.deepEqual(page.read(".words"), []);
+});
