@@ -176,7 +176,7 @@ async def refuse_wrong_type(slots: Slots, channel: ChannelId) -> None:
         return
     # This node may not have applied the channel's creation yet.
     if (await slots.read(channel.id)).peek_head(part) is None and (hint := describe_wrong_channel(slots, channel)):
-        raise RequestRefused("the channel does not exist", hint=hint)
+        raise RequestRefused(hint)
 
 
 def describe_wrong_channel(slots: Slots, channel: ChannelId, *, outcome: str = "") -> str:
