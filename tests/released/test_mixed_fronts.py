@@ -38,12 +38,13 @@ async def test_a_front_serves_clients_for_a_node_of_another_version(tmp_path: Pa
             await ben.until_received(1)
             recall = {"channel_id": "lunch", "channel_type": 2, "message_id": str(ben.received[0].message_id)}
             await api.post("/message/revoke", recall | {"login_uid": "ann"})
+            await api.send("ann", "lunch", b"a stream", client_msg_no="n")
             event = {"client_msg_no": "n", "event_id": "e", "event_type": "stream.open", "from_uid": "ann"}
             await api.post("/message/event", {"channel_id": "lunch", "channel_type": 2, **event})
             await api.send("ann", "lunch", b"a command", sync_once=True)
-            await ben.until_received(2)
+            await ben.until_received(3)
             assert [each.type for each in ben.events] == ["stream.open"]
-            assert [message.payload for message in ben.received] == [b"noon?", b"a command"]
+            assert [message.payload for message in ben.received] == [b"noon?", b"a stream", b"a command"]
             # The node requests these counts from the front.
             connections = (await api.get("/connz", uid="ann"))["connections"]
             assert [each["in_msgs"] for each in connections] == [1]

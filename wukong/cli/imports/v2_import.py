@@ -165,18 +165,17 @@ class Importer(Transfer):
         known_seq = max(0, seq - UNFINISHED_MESSAGES)
         for open_seq in sorted(self.state.open_streams(channel)):
             if open_seq <= known_seq and (row := await self.old.message(channel, open_seq)):
-                await self._update_streams(channel, [row])
+                await self._update_streams(channel, [row], seq)
         async for page in self.old.message_pages(channel, known_seq):
-            # Copy the message streams first, so that no message is without its stream if the import is interrupted.
-            await self._update_streams(channel, page)
+            await self._update_streams(channel, page, seq)
             rows, notes = fill_gaps(channel, [row for row in page if row.message_seq > seq], seq)
             for note in notes:
                 self.state.add_note(channel, *note)
             seq = await self._append_messages(channel, rows)
 
-    async def _update_streams(self, channel: ChannelId, rows: list[MessageRow]) -> None:
-        """Copy the streams of messages, and record those that a later pass must read again."""
-        await self._copy_streams(channel, rows)
+    async def _update_streams(self, channel: ChannelId, rows: list[MessageRow], copied_seq: int) -> None:
+        """Update the streams of messages that are already copied, and record all that a later pass must read again."""
+        await self._copy_streams(channel, [row for row in rows if row.message_seq <= copied_seq])
         for row in rows:
             if row.setting & SETTING_STREAM and not channel.id.endswith(CMD_SUFFIX):
                 self.state.set_stream_open(channel, row.message_seq, row.is_open_stream)
