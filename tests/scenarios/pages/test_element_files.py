@@ -168,7 +168,7 @@ async def test_a_video_seeks_and_plays_through_reactions_and_new_messages_until_
     site: Site, ann: DrivenPage, tmp_path: Path
 ) -> None:
     await send_from_page(ann, tmp_path / "球.webm", VIDEO)
-    await ann.expect("texts('.player:has(video) strong')", ["球.webm"])
+    await ann.expect("all('.player video').map((each) => each.getAttribute('aria-label'))", ["球.webm"])
     assert await ann.evaluate("(window.video = all('video')[0]).readyState") == 0
     address = await ann.evaluate("video.src")
     await ann.evaluate(PLAY_FIRST_VIDEO)
