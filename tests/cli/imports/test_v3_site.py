@@ -115,6 +115,8 @@ async def test_the_imported_cluster_gives_the_responses_that_v3_gave(
         *("chat swarm", "chat fen"),
         # Here they are the time of the last message, in whole seconds.
         *("conversation.active_at", "conversation.last_message.server_timestamp_ms"),
+        # v3's history has the private lane.
+        *("messages.event_meta.events", "messages.event_meta.event_count"),
         # The import writes a lane as two events: its text and its end.
         *(
             f"messages.event_meta.{name}"
