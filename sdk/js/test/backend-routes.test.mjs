@@ -26,7 +26,7 @@ test("the token is sent without the line break of its file, and only if there is
   const { api, requests } = serve(context, undefined, { token: " secret\n" });
   await api.channel({});
   await new WukongApi({ url: "a.test" }).channel({});
-  const json = { "Content-Type": "application/json" };
+  const json = { "Content-Type": "application/json", "X-Wukong-Check-Membership": "1" };
   assert.deepEqual([requests[0].headers, requests[1].headers], [{ ...json, token: "secret" }, json]);
 });
 

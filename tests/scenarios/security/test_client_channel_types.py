@@ -59,6 +59,22 @@ async def test_without_the_open_types_no_type_or_id_leads_from_a_blocked_user_to
         await client.close()
 
 
+async def test_a_block_holds_in_the_types_whose_ids_name_a_user(tmp_path: Path) -> None:
+    server = Server(config_of(tmp_path))
+    services = await server.start()
+    try:
+        client = await Client("bob", Kind.JSON).open("127.0.0.1", services.ws_port)
+        async with open_api(f"http://127.0.0.1:{services.http_port}") as api:
+            await api.post("/channel", {"channel_id": "ann", "channel_type": 10, "subscribers": ["bob"]})
+            for path, expected in (("blacklist_add", 4), ("blacklist_remove", ReasonCode.SUCCESS)):
+                await api.change_list(path, "ann", ["bob"], kind=PERSON)
+                for name, kind in (("ann|x", 3), ("ann", 10), ("ann", 11), ("ann@bob", 11)):
+                    assert (await client.send(name, b"hi", kind=kind)).reason_code == expected, (name, kind)
+        await client.close()
+    finally:
+        await server.stop()
+
+
 async def test_a_reload_applies_to_open_sessions_but_not_to_back_ends_and_system_accounts(tmp_path: Path) -> None:
     server = Server(config_of(tmp_path))
     services = await server.start()
