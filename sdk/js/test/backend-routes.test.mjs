@@ -51,7 +51,7 @@ test("parameters go into the path and the query, and options into neither", asyn
       ["GET", "/route", null],
       ["GET", "/route?uid=a%26b&intranet=0", null],
       ["GET", "/route?uid=a", null],
-      ["POST", "/channel?node_id=2", JSON.stringify(group("g"))],
+      ["POST", "/channel?node_id=2", JSON.stringify({ ...group("g"), keep_flags: 1 })],
       ["POST", "/pluginconfig/a%2Fb", '{"on":1}'],
       ["GET", "/plugins/p/x%20y/z?raw=1&signal=s", null],
     ],
