@@ -22,6 +22,7 @@ from wukong.channel.commands import (
 )
 from wukong.channel.machine import apply_pack
 from wukong.channel.schema.effects import ChatChanged, ContentErased
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
@@ -86,17 +87,22 @@ CHAPTERS = (
     "golden_v16_devices.json",
     "golden_v16_queues.json",
     "golden_v16_acks.json",
+    "golden_v16_leaving.json",
 )
 
 
-_POSITIONS: list[Command] = [
-    commands.RecordAckPosition(1, 7, [5 << 40, 0], [(3, 4 << 40)]),
-    commands.RecordAckPosition(1025, 8, [6], []),
-    commands.RecordAckPosition(2, 9, [6], []),
-    commands.RecordAckPosition(2, 9, [], []),
+_CLOSED = ChannelId(2, "closed")
+_LEAVING: list[Command] = [
+    commands.PutChannel(_CLOSED, None, ["author", "leaver"]),
+    commands.SendMessage(_CLOSED, False, "author", b"before"),
+    commands.RemoveMembers(_CLOSED, ["leaver"]),
+    commands.SendMessage(_CLOSED, False, "author", b"after"),
+    commands.ForgetUser("leaver"),
+    commands.ForgetInChannel(_CLOSED, "leaver"),
+    commands.ForgetUser("author"),
 ]
 
-NEW: list[list[Command]] = [_POSITIONS]
+NEW: list[list[Command]] = [_LEAVING]
 
 
 def path(chapter: str) -> Path:
