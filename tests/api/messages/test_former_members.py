@@ -95,7 +95,7 @@ async def test_a_stranger_reads_a_group_unless_the_request_asks_for_the_check(ap
     await send_later(api)
     for uid, expected in (("stranger", [1, 2]), ("reader", [1, 2]), ("forgotten", [])):
         assert seqs((await history(api, login_uid=uid))["messages"]) == expected
-        assert '"message_seq"' not in "".join((await read_everywhere(api, uid, **CHECKED)).values())
+        assert '"message_seq"' not in "".join((await read_everywhere(api, uid, GROUP, **CHECKED)).values())
 
 
 async def test_the_sdk_reads_only_for_members_and_the_system_account_but_changes_for_anybody(api: Api) -> None:
