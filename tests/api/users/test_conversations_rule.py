@@ -34,6 +34,7 @@ from wukong.channel.commands import LIST_ALLOW, ChannelInfo, Command, PutChannel
 from wukong.channel.messages.views.dialects import V2
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
+from wukong.constants import SYSTEM_UID
 
 UIDS = ("ann", "ben", "cleo")
 STEPS_PER_GROUP = 60
@@ -125,17 +126,22 @@ async def check_lists(stack: Stack, model: Model, group: ChannelId, uid: str, ra
 
 async def check_receipts(stack: Stack, model: Model, group: ChannelId) -> None:
     """Readers received a message as members and then marked it as read. Its sender is never counted."""
-    channel, name = model.channel(group), {"channel_id": group.id, "channel_type": group.type, "login_uid": UIDS[0]}
+    channel, name = model.channel(group), {"channel_id": group.id, "channel_type": group.type, "login_uid": SYSTEM_UID}
     async with Api(stack) as api:
         found = (await history(api, **name, extras=1))["messages"]
+        # The history of a former member ends at their removal.
+        own = (await history(api, **name | {"login_uid": UIDS[0]}, extras=1))["messages"]
+        assert len(own) == len(found) or UIDS[0] not in channel.members()
         for seq, (message, stored) in enumerate(zip(found, channel.chat, strict=True), 1):
             has_read = {uid for uid, each in channel.conversations.items() if seq in each.receipts}
             readers = sorted(has_read - {stored.message.from_uid})
             others = channel.members() - has_read - {stored.message.from_uid}
             waiting = [uid for uid in others if channel.joined_after[uid] < seq]
             assert (await api.post("/message/readers", name | {"message_seq": seq}))["uids"] == readers
-            counts = [message["message_extra"][field] for field in ("readed", "readed_count", "unread_count")]
-            assert counts == [UIDS[0] in has_read, len(readers), len(waiting)], seq
+            counts = [message["message_extra"][field] for field in ("readed_count", "unread_count")]
+            assert counts == [len(readers), len(waiting)], seq
+            if seq <= len(own):
+                assert own[seq - 1]["message_extra"]["readed"] == (UIDS[0] in has_read), seq
 
 
 @pytest.mark.slow
