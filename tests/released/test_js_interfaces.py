@@ -134,6 +134,8 @@ def test_todays_types_can_replace_the_released_ones(project: Path, entry: str) -
         # A program passes the objects of the package that it has installed, which may have more methods.
         text = file.read_text().replace("(api: WukongApi", f'(api: import("{today}/backend.js").WukongApi')
         text = re.sub(r"\((chat|client): (Chat|WukongClient)\b", rf'(\1: import("{today}/wukong-client.js").\2', text)
+        # The changelog tells programs to remove these.
+        text = re.sub(r"(?m)^ *(readonly )?(hideDeleted|deleteKeepsMessages)\??: .*;$", "", text)
         if file.parent.name == "elements":
             text = text.replace('"../wukong-client.js"', f'"{today}/wukong-client.js"')
         # Two packages cannot declare the same tags and events. The app uses them.

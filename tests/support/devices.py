@@ -56,7 +56,7 @@ class OpenChat:
         self._cursor = ""
 
     async def read(self, name: str, **fields: Any) -> Any:
-        return await self._call(name, **self._chat._asdict(), hide_deleted=1, **fields)
+        return await self._call(name, **self._chat._asdict(), **fields)
 
     async def refresh(self) -> None:
         """Load the chat, or apply its changes. It becomes empty if the user may not read it."""

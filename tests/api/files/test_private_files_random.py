@@ -22,8 +22,8 @@ from wukong.constants import ALL_GRANTS
 
 STRANGER = "eve"
 ENDED_CODES = ("file_key_expired", "file_key_invalid", "file_not_found")
-# How a call comes: over the connection, or forwarded with these fields of /user/call and of its body.
-WAYS: list[tuple[Json, Json] | None] = [None, ({}, {}), ({}, {"hide_deleted": 1}), ({"is_member": True}, {})]
+# How a call comes: over the connection, or forwarded with these fields of /user/call.
+WAYS: list[Json | None] = [None, {}, {"is_member": True}]
 
 
 class LifeWithFiles(ChatLife):
@@ -106,8 +106,7 @@ class LifeWithFiles(ChatLife):
         if WAYS[way] is None:
             status, answer = await User(self._site.api, uid).over_connection(name, **body)
             return answer if status == 200 else None
-        options, fields = WAYS[way]
-        request = {"uid": uid, "call": name, "body": body | fields, "grants": ALL_GRANTS, **options}
+        request = {"uid": uid, "call": name, "body": body, "grants": ALL_GRANTS, **WAYS[way]}
         response = await self._request("/user/call", request)
         return response.body if response.status == 200 else None
 
@@ -125,7 +124,7 @@ class LifeWithFiles(ChatLife):
         fresh = {url: keyed for url, keyed in zip(urls, answer["urls"] if answer else (), strict=False) if keyed}
         assert shown & set(urls) <= fresh.keys()
         # A subscriber's key does not record that the back end has vouched, so only a new one follows `history`.
-        held = {} if WAYS[way] and WAYS[way][0] else self._keyed.setdefault((uid, chat, way), {})
+        held = {} if WAYS[way] else self._keyed.setdefault((uid, chat, way), {})
         held |= fresh
         for url, keyed in held.items():
             result = await self._site.download(self._site.own_url(keyed))

@@ -90,16 +90,14 @@ async def test_page_bytes_shortens_every_page_of_messages_down_to_one(api: Api) 
         assert (seqs(page.get("messages") or page["updates"]), page["more"]) == ([1], True), name
 
 
-async def test_only_forwarded_calls_return_the_messages_of_a_deleted_conversation(api: Api) -> None:
+async def test_no_call_returns_the_messages_of_a_deleted_conversation(api: Api) -> None:
     await create_group(api, "a", "b")
     [deleted], user = await send_many(api, 1), User(api)
     await user.in_group("pin", message_id=deleted)
     await user.in_group("set_chat", deleted=True)
     await send(api)
-    assert seqs((await user.in_group("history"))["messages"]) == [1, 2]
-    assert seqs((await user.in_group("pins"))["messages"]) == [1]
     for name, expected in (("history", [2]), ("pins", [])):
-        assert seqs((await user.in_group(name, hide_deleted=1))["messages"]) == expected
+        assert seqs((await user.in_group(name))["messages"]) == expected
         assert seqs((await user.over_connection(name, **GROUP))[1]["messages"]) == expected
 
 

@@ -289,7 +289,6 @@ const directOptions: ClientOptions = {
   uid: process.env.USER,
   token: async () => null,
   keepFailed: true,
-  hideDeleted: true,
   storage: outboxStorage,
   profiles,
   upload,

@@ -8,7 +8,7 @@ from wukong.api.chats.operations import Chats
 from wukong.api.chats.reader import ChatReader, Needs, open_chat
 from wukong.api.data.slots import Slots
 from wukong.api.files.files import Files
-from wukong.api.user_calls.fields import ChatFields, Fields, ReadFields
+from wukong.api.user_calls.fields import ChatFields, Fields
 from wukong.channel.messages.changes import content_epoch
 from wukong.channel.messages.views.access import Access, Action
 from wukong.channel.schema.ids import ChannelId
@@ -74,12 +74,9 @@ class Call:
 
     async def open_chat(self, fields: Fields, needs: Needs | None = None) -> ChatReader:
         """The reader of the chat that the call names. Raises RequestRefused if the user may not make the call there."""
-        actor, channel = self.actor, fields.channel(self.uid, self.slots.settings)
+        channel = fields.channel(self.uid, self.slots.settings)
         assert channel is not None
-        # Without `hide_deleted`, a forwarded call gets the history from before a deleted conversation.
-        if isinstance(fields, ReadFields) and not (actor.is_over_connection or fields.hide_deleted):
-            actor = actor.with_whole_history()
-        return await open_chat(self.slots, channel, actor, self.action, needs=needs)
+        return await open_chat(self.slots, channel, self.actor, self.action, needs=needs)
 
     def local_access(self, channel: ChannelId) -> Access:
         """The user's standing in a chat by this node's state, for calls that have caught up and checked for a ban."""

@@ -5,10 +5,8 @@ import type { ENGLISH } from "./texts/en.js";
 export type TextName = keyof typeof ENGLISH;
 /** Replacements for texts. `error.CODE` also takes the codes of your own pre-send hook or back end. */
 export type Texts = {
-    readonly [Name in TextName | UnusedName | `error.${string}`]?: string;
+    readonly [Name in TextName | `error.${string}`]?: string;
 };
-/** The elements never show this text, but translations may have it. */
-type UnusedName = "deleteKeepsMessages";
 export type UrlFilter = (url: URL) => boolean;
 /** The messages that are rendered as Markdown: those of bots, or all. */
 export type MarkdownScope = "bots" | "all";
@@ -49,4 +47,3 @@ export interface AnyAction extends Omit<Action, "name"> {
     readonly name: ActionName | "deleteChat" | (string & {});
 }
 export type ActionFilter = (action: Action) => boolean;
-export {};

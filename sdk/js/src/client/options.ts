@@ -48,8 +48,6 @@ export interface Options<Chat> {
     | undefined;
   /** For apps on WuKongIM's SDKs: a reply has a copy of its original, which outlives a recall. Default: it only names it */
   quoteCopy?: boolean | undefined;
-  /** @deprecated It has no effect, because the messages from before the user deleted a chat are always hidden. */
-  hideDeleted?: boolean | undefined;
   /** The WebSocket class. Default: the global one */
   WebSocket?: (new (url: string) => unknown) | undefined;
   /** The adapter from "wukong-im-client/mini-program", which replaces WebSocket, fetch and the events of a page. */

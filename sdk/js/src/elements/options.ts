@@ -5,10 +5,7 @@ import type { ENGLISH } from "./texts/en.js";
 export type TextName = keyof typeof ENGLISH;
 
 /** Replacements for texts. `error.CODE` also takes the codes of your own pre-send hook or back end. */
-export type Texts = { readonly [Name in TextName | UnusedName | `error.${string}`]?: string };
-
-/** The elements never show this text, but translations may have it. */
-type UnusedName = "deleteKeepsMessages";
+export type Texts = { readonly [Name in TextName | `error.${string}`]?: string };
 
 export type UrlFilter = (url: URL) => boolean;
 

@@ -10,7 +10,7 @@ async function readHistory({ uid }, chat) {
   const rows = [];
   for (let hasMore = true; hasMore;) {
     const above = rows.at(-1)?.message_seq ?? 0;
-    const page = await call(uid, "history", { ...toFields(chat), above, limit: 100, hide_deleted: true });
+    const page = await call(uid, "history", { ...toFields(chat), above, limit: 100 });
     rows.push(...page.messages);
     hasMore = page.more;
   }

@@ -42,7 +42,7 @@ function replaceData(devices, request, thenWrite) {
 /** Returns, by chat, where a user's messages and their changes end. Both are undefined if the user is no member. */
 async function readEnds(uid) {
   const read = async (chat) => {
-    const page = await call(uid, "history", { ...toFields(chat), limit: 1, hide_deleted: true }).catch(() => ({}));
+    const page = await call(uid, "history", { ...toFields(chat), limit: 1 }).catch(() => ({}));
     return [chat, { lastSeq: page.last_seq, cursor: page.cursor }];
   };
   return Object.fromEntries(await Promise.all(chatsOf(uid).map(read)));

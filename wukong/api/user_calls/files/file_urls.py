@@ -13,7 +13,6 @@ from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ReadFields
 from wukong.channel.messages.files.ids import ID_PATTERN
 from wukong.channel.messages.files.rows import read_file
-from wukong.channel.messages.views.dialects import HistoryStart
 from wukong.limits import KIB, SECOND_MS
 from wukong.util.work_queue import TimeSlice
 
@@ -42,9 +41,8 @@ async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
     renew_s = period_end_s(call.uid, lifetime, now_s)
     # A subscriber needs nobody to vouch for them, so their removal applies at once.
     is_vouched = not chat.access.is_stored_member
-    has_whole_history = chat.access.dialect.history_start is HistoryStart.OLDEST
     generation = 0 if cipher is None else files.access.generation_of(call.uid)
-    claims = Claims(renew_s + lifetime.grace_s, is_vouched, has_whole_history, call.uid, generation)
+    claims = Claims(renew_s + lifetime.grace_s, is_vouched, call.uid, generation)
     urls: list[str | None] = []
     time_slice = TimeSlice()
     for given in fields.urls:
