@@ -269,6 +269,16 @@ async def test_a_user_who_cannot_log_in_is_put_on_no_list(unused_address: str) -
                 await call
 
 
+@pytest.mark.parametrize("unset", ["", " ", None])
+async def test_an_unset_id_does_not_widen_a_read_or_a_mute(unused_address: str, unset: Any) -> None:
+    async with AdminClient(unused_address) as admin:
+        reads = [method(unset, "g", 2) for method in (admin.messages, admin.message)]
+        reads += [method("g", 2, login_uid=unset) for method in (admin.last_message, admin.max_message_seq)]
+        for call in (*reads, admin.mute("ann", unset), admin.unmute("ann", unset)):
+            with pytest.raises(ValueError, match="is empty"):
+                await call
+
+
 async def test_a_batch_that_misses_a_recipient_raises_and_names_the_recipient() -> None:
     answers = {"/message/sendbatch": (200, {"fail_uids": ["b"], "reason": ["no"]})}
     with pytest.raises(BatchRefused, match="b: no") as caught:

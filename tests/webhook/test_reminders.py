@@ -335,7 +335,7 @@ async def test_nothing_of_the_events_stays_in_a_chat_that_has_been_read(site: Si
 
 
 async def test_forgetting_deletes_the_waiting_events_and_leaves_only_a_digest(site: Site) -> None:
-    uid = "somebody@example.com"
+    uid = "somebody.example.com"
     await site.post("/channel/subscriber_add", subscribers=[uid])
     await site.say()
     await site.events()

@@ -68,8 +68,7 @@ test("unusual arguments with a clear meaning are sent", async (context) => {
   await api.messageSend({ subscribers: ["bob"], payload: Object.assign(new Map(), { toJSON: () => ({ type: 9 }) }) });
   await api.channelMessagesync({ ...group("g"), limit: NaN, end_message_seq: Infinity });
   await api.userMute({ uid: "bob", channel_id: undefined });
-  await api.userMute({ uid: "bob", ...group("") });
-  assert.equal(requests.length, 5);
+  assert.equal(requests.length, 4);
 });
 
 test("the constructor rejects a timeout or token with which no request can work", () => {
@@ -138,7 +137,6 @@ test("fields that an endpoint ignores can have any value", async (context) => {
 test("null omits an optional id in a URL, but never widens a filter to other users", async (context) => {
   const { api, requests } = serve(context, () => ({ tcp_addr: "", message_seq: 0, channel_id: "", data: [] }));
   await api.getRoute({ uid: null });
-  await api.getChannelMaxMessageSeq({ login_uid: null });
   await api.getMessageExplain({ client_msg_no: null });
   await api.getClusterMessages({ message_id: null });
   assert.doesNotMatch(requests.map((each) => each.path).join(), /\?/);
@@ -146,6 +144,16 @@ test("null omits an optional id in a URL, but never widens a filter to other use
     await rejects(api[method]({ uid: null }), /^uid must be a string/);
   }
   await rejects(api.getMessageSearch({ text: "noon", uid: undefined }), /^uid is undefined/);
+});
+
+test("an unset id widens neither a read nor a mute", async (context) => {
+  const { api } = serve(context);
+  const group = { channel_id: "g", channel_type: 2 };
+  for (const login_uid of [undefined, null, ""]) {
+    await rejects(api.messages({ ...group, login_uid, message_seqs: [1] }), /^login_uid is empty/);
+    await rejects(api.getChannelLastMessage({ ...group, login_uid }), /^login_uid is empty/);
+  }
+  await rejects(api.userMute({ ...group, uid: "ann", channel_id: "" }), /^channel_id is missing/);
 });
 
 test("each client logs the first hint of each endpoint", async (context) => {

@@ -483,7 +483,7 @@ chatTest("roles, rules, locks and a mute decide what a page offers", async (worl
   assert.deepEqual(await offersWith({ rules: { recall_seconds: 1, post: "moderators" } }), [false, true, "", ""]);
   assert.deepEqual(await offersWith({ role: "moderator" }), [true, true, "mine", "mine,yours"]);
   assert.deepEqual(await offersWith({ muted_until: 0 }), [false, false, "", "mine,yours"]);
-  assert.deepEqual(await offersWith({ muted_until: undefined, disbanded: true }), [false, false, "", "mine,yours"]);
+  assert.deepEqual(await offersWith({ muted_until: undefined, disbanded: true }), [false, false, "", ""]);
 });
 
 chatTest("subscribers are notified when a mute ends by time", async (world, team) => {

@@ -38,6 +38,19 @@ chatTest("a closed chat shows an earlier message when its last one expires", asy
   assert.equal(preview, "stays");
 });
 
+chatTest("loadOlder reads past pages whose messages have all expired", async (world, team) => {
+  team.store("first");
+  for (let count = 0; count < 800; count++) {
+    team.store("secret", "bob", { expire: 1 }).timestamp -= 1;
+  }
+  team.store("last", "ann");
+  const { chat } = await world.start({ isOpen: true });
+  assert.deepEqual(textsOf(chat), ["last"]);
+  chat.loadOlder();
+  await world.pass();
+  assert.deepEqual(textsOf(chat), ["first", "last"]);
+});
+
 chatTest("a message that has expired meanwhile is in no event, search or stored chat", async (world, team) => {
   team.store("stays");
   team.store("stored", "bob", { expire: 5 });

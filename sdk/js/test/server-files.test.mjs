@@ -97,7 +97,8 @@ filesTest("no name leads a stored address to another path, and no other address 
   }
 });
 
-filesTest("the copy in a reply has only the fields of the payload", async ({ world, team, chat }) => {
+filesTest("the copy in a reply has only the fields of the payload", async ({ world, team, openTab }) => {
+  const { chat } = await openTab({ quoteCopy: true });
   team.post({ type: 8, url: addressOf(1), name: "a.txt", size: 5, media_type: "text/plain" });
   await world.pass();
   await chat.send("thanks", { replyTo: chat.lastMessage });

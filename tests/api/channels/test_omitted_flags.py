@@ -23,7 +23,7 @@ async def test_only_an_explicit_flag_lifts_a_ban_or_mute(api: Api, path: str, te
         await api.post(route, {"uid": "troll", **terms})
     ban, mute = await restrictions(api)
     assert ban[2] == terms.get("by", "")
-    await api.post(path, {**USER, "allow_stranger": 1})
+    await api.post(path, {**USER, "allow_stranger": 1, "ban": 2})
     assert await restrictions(api) == [ban, mute]
     await api.post(path, {**USER, "send_ban": 0})
     assert await restrictions(api) == [ban]

@@ -115,3 +115,7 @@ async def test_flags_that_do_not_stop_messages_get_a_hint(api: Api, kind: int) -
 async def test_a_one_to_one_chat_is_banned_with_its_users_in_either_order(api: Api, pair: str) -> None:
     assert await read_hint(api, "/channel/info", pair, PERSON, ban=1) == ""
     assert (await send(api, channel_id="b", channel_type=PERSON))["reason"] == 19
+
+
+async def test_a_flag_does_not_disband_a_channel_of_the_wrong_type(api: Api) -> None:
+    assert f"type {VISITORS}" in await read_refusal(api, "/channel/info", "a", disband=1)

@@ -259,7 +259,8 @@ async def test_a_command_to_more_users_than_a_command_holds_reaches_each_once() 
 async def test_a_retried_command_reaches_each_listed_user_once(no_persist: int, uids: list[str]) -> None:
     async with Api(await Stack().start(Settings(members_per_command=2, format=NEWEST_FORMAT))) as api:
         body = {"payload": PAYLOAD, "header": COMMAND | {"no_persist": no_persist}, "client_msg_no": "n"}
-        first, retry, _ = [await api.post("/message/send", body | {"subscribers": to}) for to in (uids, uids, ["z"])]
+        lists = uids, uids[::-1], ["z"]
+        first, retry, _ = [await api.post("/message/send", body | {"subscribers": to}) for to in lists]
         assert first == retry
         sent_to = [uid for effect in api.stack.effects_of(FanOut) for uid in effect.message.recipients or ()]
         assert sent_to == [*uids, "z"]

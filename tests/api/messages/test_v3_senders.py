@@ -147,10 +147,10 @@ async def test_allowing_strangers_has_no_effect_in_version_2() -> None:
 async def test_a_repeated_command_reaches_each_subscriber_once_under_its_number(
     api: Api, count: int, no_persist: int
 ) -> None:
-    uids = [f"u{number}" for number in range(count)]
+    uids = [f"u{number:04}" for number in range(count)]
     request = TO_LIST | {"subscribers": uids, "client_msg_no": "n", "no_persist": no_persist}
     first = await post(api, **request)
-    assert await post(api, **request) == first
+    assert await post(api, **request | {"subscribers": uids[::-1]}) == first
     assert (first["client_msg_no"], recipients(api)) == ("n", uids)
     assert {effect.message.client_msg_no for effect in api.stack.effects_of(FanOut)} == {"n"}
     await post(api, **request | {"subscribers": ["other"]})
@@ -160,7 +160,7 @@ async def test_a_repeated_command_reaches_each_subscriber_once_under_its_number(
 async def test_the_retry_of_an_interrupted_command_reaches_only_the_remaining_subscribers(
     api: Api, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    uids, slots = [f"u{number}" for number in range(2 * LIST_SLICE_ROWS + 1)], api.stack.use_cases.slots
+    uids, slots = [f"u{number:04}" for number in range(2 * LIST_SLICE_ROWS + 1)], api.stack.use_cases.slots
     request = TO_LIST | {"subscribers": uids, "client_msg_no": "n", "payload": PAYLOAD}
     execute = slots.execute
 

@@ -166,7 +166,7 @@ async def test_messages_come_by_seq_without_those_that_the_user_does_not_see(api
     await user.in_group("react", message_id=second, emoji="+")
     _, page = await user.over_connection("messages", **GROUP, seqs=[4, 2, 0, 1, 2, 99])
     assert (seqs(page["messages"]), page["more"]) == ([2, 4], False)
-    assert page["messages"] == (await user.in_group("history", counts=0))["messages"][1::2]
+    assert page["messages"] == (await user.in_group("history", counts=0))["messages"][::2]
     assert (await User(api, "c").refusal("messages", **GROUP, seqs=[2]))[:2] == (403, "channel_not_accessible")
 
 

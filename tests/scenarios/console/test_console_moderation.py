@@ -165,7 +165,8 @@ async def test_a_moderator_sees_a_reported_picture_on_request_also_after_its_rec
         recalled, first = await send_file(api, "troll", "recalled", PICTURE)
         edited, second = await send_file(api, "troll", "edited", PICTURE)
         unreported, _ = await send_file(api, "alice", "recalled", PICTURE)
-        await api.send("troll", "linked", json.dumps({"type": 2, "url": unreported}).encode())
+        async with connect(f"127.0.0.1:{server.tcp_port}", "troll") as troll:
+            await troll.send("linked", 2, {"type": 2, "url": unreported})
         document = await upload(api, "troll", "document", b"<script>alert(1)</script>", "page.html")
         await api.send("troll", "document", json.dumps({"type": 8, "url": document}).encode())
         for name in ("recalled", "edited", "linked", "document"):

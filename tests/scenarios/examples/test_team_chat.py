@@ -698,10 +698,11 @@ async def test_names_reverse_no_text_and_a_blocked_users_mention_marks_no_chat(
         await admin.create_channel("mirror", subscribers=["rita", troll])
         await admin.set_data("mirror", GROUP, {"name": f"mirror{override}", "topic": override})
         content = {"type": 8, "url": "/files/none", "name": f"photo{override}gpj.exe", "mention": {"uids": ["rita"]}}
+        await admin.send_message("mirror", GROUP, b'{"type": 1, "content": "welcome"}')
         await admin.send_message("mirror", GROUP, json.dumps(content).encode(), from_uid=troll)
         link = page.get_by_role("link", name="mirror")
-        await expect(link.locator(".badge")).to_have_text("@ 1 unread")
-        for call, badge in {"block": "1 unread", "unblock": "@ 1 unread"}.items():
+        await expect(link.locator(".badge")).to_have_text("@ 2 unread")
+        for call, badge in {"block": "1 unread", "unblock": "@ 2 unread"}.items():
             await admin.user_call("rita", call, {"uid": troll}, grants=["block"])
             await expect(link.locator(".badge")).to_have_text(badge)
 
@@ -710,7 +711,7 @@ async def test_names_reverse_no_text_and_a_blocked_users_mention_marks_no_chat(
         await button(page, "Reply").click()
         await button(page, "Members").click()
         await expect(page.get_by_role("group")).to_contain_text(["Rita", "ecila"])
-        await expect(page.get_by_role("article")).to_contain_text("gpj.exe")
+        await expect(page.get_by_role("article").last).to_contain_text("gpj.exe")
         assert override not in await page.content()
 
 

@@ -2,7 +2,7 @@
 import type { Route } from "./route.js";
 /** Throws TypeError for a body with an incomplete channel or an unusable uid, or with a field that would become null or `{}`. */
 export declare function checkFields({ path, fields }: Route, body: object): void;
-/** Throws TypeError for a search whose `uid` is undefined, which a URL would omit. */
-export declare function checkSearchUser({ path }: Route, parameters: object): void;
+/** Throws TypeError for a read whose user is given but unset, so that the server would not check what they may see. */
+export declare function checkReader({ path }: Route, parameters: object): void;
 /** Throws TypeError for a deletion with an empty filter, which the server would read as "all". */
 export declare function checkDeletionFilter({ path }: Route, body: object): void;

@@ -7,6 +7,8 @@ import { APP_DATA, toJsonValue } from "./ids.js";
 const TYPE_ZERO_PATHS = ["/message/send", "/channel/info", "/channel/delete"];
 /** Without `channel_id`, these endpoints act on all channels. */
 const ALL_CHANNELS_PATHS = ["/user/mute", "/user/unmute", "/erase", "/retention/run"];
+/** Without `login_uid`, these endpoints read any channel. */
+const OPTIONAL_READER_PATHS = ["/messages", "/message", "/channel/last_message", "/channel/max_message_seq"];
 const RESET_PATHS = ["/channel", "/channel/subscriber_add"];
 /** These endpoints put users on a list, which is useless if they cannot log in. */
 const LISTING_PATH = /^\/(channel|(tmp)?channel\/(subscriber|blacklist|whitelist)_(add|set))$/;
@@ -34,12 +36,16 @@ export function checkFields({ path, fields }, body) {
     if (TYPE_ZERO_PATHS.includes(path) && channel_id && (channel_type === undefined || channel_type === null)) {
         throw new TypeError("channel_type is missing: pass 1 for a one-to-one chat, or 2 for a group");
     }
-    if (ALL_CHANNELS_PATHS.includes(path) && channel_type && "channel_id" in body && channel_id === undefined) {
+    const isUnset = "channel_id" in body && (channel_id === undefined || channel_id === "");
+    if (ALL_CHANNELS_PATHS.includes(path) && channel_type && isUnset) {
         throw new TypeError("channel_id is missing: pass it, or omit channel_type to act on all channels");
     }
 }
-/** Throws TypeError for a search whose `uid` is undefined, which a URL would omit. */
-export function checkSearchUser({ path }, parameters) {
+/** Throws TypeError for a read whose user is given but unset, so that the server would not check what they may see. */
+export function checkReader({ path }, parameters) {
+    if (OPTIONAL_READER_PATHS.includes(path) && "login_uid" in parameters && !`${parameters.login_uid ?? ""}`.trim()) {
+        throw new TypeError("login_uid is empty: pass the user's id, or omit it to read without a check");
+    }
     if (path === "/message/search" && "uid" in parameters && parameters.uid === undefined) {
         throw new TypeError("uid is undefined: pass the user's id, or omit it to search the messages of all users");
     }

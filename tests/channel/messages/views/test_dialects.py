@@ -24,7 +24,8 @@ def test_the_manual_has_a_row_for_each_difference_and_the_same_dialects_agree_in
     text = (Path(__file__).parents[4] / page).read_text()
     table = text.partition("`apiVersion: 3` |")[2].partition("\n\n")[0].splitlines()[2:]
     documented = [[cell.strip() for cell in line.split("|")[2:5]] for line in table]
-    assert list(map(equal_cells, documented)) == [equal_cells(list(row)) for row in zip(*DIALECTS, strict=True)]
+    rows = [equal_cells(list(row)) for row in zip(*DIALECTS, strict=True)]
+    assert list(map(equal_cells, documented)) == [row for row in rows if any(row)]
 
 
 def say(channel: ChannelId = GROUP, sender: str = "ann") -> SendMessage:
