@@ -66,7 +66,8 @@ describe("strangers", { concurrency: 4 }, () => {
       assert.deepEqual(phone.blocked, [troll]);
       await until(() => laptop.blocked.length === 1);
       await ofTroll.send("another insult");
-      await until(() => chat.unread === 4);
+      await laptop.refresh();
+      await until(() => chat.unread === 2);
       assert.deepEqual(texts(chat.messages), ["hello", "stop that"]);
       assert.deepEqual([chat.pins, chat.messages[0].reactions, delivered], [[], [], []]);
       assert.deepEqual([chat.lastMessage.text, chat.lastMessage.reply.text], ["stop that", ""]);
@@ -191,14 +192,14 @@ describe("strangers", { concurrency: 4 }, () => {
     await agree((seen) => !seen.isMentioned);
     phone.network.drops = () => false;
     await mention(troll);
-    await agree((seen) => seen.unread === 2 && !seen.isMentioned);
+    await agree((seen) => seen.unread === 0 && !seen.isMentioned);
     await laptop.unblock(troll);
-    await agree((seen) => seen.isMentioned);
+    await agree((seen) => seen.unread === 2 && seen.isMentioned);
     await api.channelBlacklistAdd({ ...person(ann), uids: [troll] });
     await agree((seen) => !seen.isMentioned);
     await mention(ben);
     await mention(troll);
-    await agree((seen) => seen.unread === 4 && seen.isMentioned);
+    await agree((seen) => seen.unread === 1 && seen.isMentioned);
 
     await ofBen.muteMember(ann, 600);
     await agree((seen) => seen.mutedUntil > Date.now() / 1000 && !seen.mayPost);

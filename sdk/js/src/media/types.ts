@@ -11,7 +11,7 @@ export interface PrepareOptions {
 }
 
 export interface PreparedMedia {
-  /** Its media type agrees with its bytes, except with "clean". A picture that has become a JPEG has that extension. */
+  /** The media type agrees with its bytes, except with "clean". A picture that has become a JPEG has that extension. */
   file: File;
   /** "picture": all browsers draw this format. */
   kind: "picture" | "file";
