@@ -163,7 +163,7 @@ async def test_no_token_creates_a_deleted_account_again(person: Person) -> None:
 
 
 @pytest.mark.parametrize("path", ["/channel/info", "/channel"])
-async def test_setting_a_users_flags_without_ban_lifts_the_ban(person: Person, path: str) -> None:
+async def test_setting_a_users_flags_without_ban_keeps_the_ban(person: Person, path: str) -> None:
     await post(person, "/user/ban")
     await set_flags(person, path, allow_stranger=1)
-    assert (await person.remaining_access())["Signed token"] == "Yes"
+    assert (await person.remaining_access())["Signed token"] == "No"
