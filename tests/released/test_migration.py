@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from tests.released.installations import copied_server, restore_options, run, server_for
-from tests.released.test_released_data import OWN_FILES_URL, differences
+from tests.released.test_released_data import OWN_FILES_URL, differences, without_blocked_unread
 from tests.released.write import BACKUPS, DATA, clock_of, read, reads_of
 from tests.scenarios.backups import started, wukong
 from tests.support.http import open_api
@@ -76,10 +76,12 @@ async def test_the_answers_equal_those_of_the_last_release_after_its_upgrade_als
     released.program = released_program(NEWEST)
     with started(released):
         await run(released.program, released, "cluster", "upgrade", "--yes")
-        expected = await read_answers(released, version)
+        expected = without_blocked_unread(await read_answers(released, version), version)
 
     with started(server := make_server(tmp_path / "today", version)):
-        assert_equal(await read_answers(server, version), expected)
+        today = await read_answers(server, version)
+    # A client gets an entry again if its tag has changed, so a version may compute tags in its own way.
+    assert_equal(today, expected, ignored=(".tag:",))
     if FORMATS[version] >= OLDEST_SERVED_FORMAT:
         return
 
@@ -91,7 +93,7 @@ async def test_the_answers_equal_those_of_the_last_release_after_its_upgrade_als
         assert f"killed with {count} of {SLOT_COUNT} slots raised" in server.log_tail()
     server.before = clock_at_recording(version)
     with started(server):
-        assert_equal(await read_answers(server, version), expected)
+        assert_equal(await read_answers(server, version), today)
 
 
 @pytest.mark.parametrize("version", BACKUPS)
