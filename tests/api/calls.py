@@ -133,7 +133,11 @@ class Api(HttpClient):
         return await self.client.request(method, path, data=data, headers=token | headers)
 
     async def with_stored_message(self, example: Any) -> Any:
-        """A route's example body. If it names a message by its id as text, one is sent and takes that place."""
+        """A route's example body. If it names a message by its id as text, one is sent and takes that place.
+
+        An event gets its message too."""
+        if isinstance(example, dict) and "event_id" in example:
+            await self.post("/message/send", example | {"payload": "e30=", "is_stream": 1})
         if not isinstance(example, dict) or not isinstance(example.get("message_id"), str):
             return example
         sent = await self.post("/message/send", example | {"payload": "e30="})

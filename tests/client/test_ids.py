@@ -8,6 +8,7 @@ from enum import Enum
 from typing import Any
 
 import pytest
+from msgspec import UnsetType
 
 from tests.support.fake_server import FakeServer
 from wukong.client import AdminClient, ApiRefused, HttpSyncProvider, connect
@@ -35,6 +36,7 @@ async def test_no_method_of_the_admin_client_changes_an_id(server: FakeServer) -
     async with AdminClient(server.url) as admin:
         for method in (getattr(admin, name) for name in METHODS):
             types = {name: each.annotation for name, each in inspect.signature(method).parameters.items()}
+            types |= {name: str for name in ID_NAMES if types.get(name) == str | UnsetType}
             valid = {
                 name: value for name in types if (value := by_name.get(name, by_type.get(types[name]))) is not None
             }
@@ -85,7 +87,7 @@ async def test_unambiguous_values_of_other_types_are_accepted(server: FakeServer
     admin: Any = AdminClient(server.url)
     async with admin:
         for call in (
-            admin.max_message_seq(42, "2", login_uid=None),
+            admin.max_message_seq(42, "2"),
             admin.send_message("g", 2, "x", from_uid=None, client_msg_no=None),
             admin.user_call("a", "edit", {"payload": b"bob", "channel_id": 5}),
             admin.call("POST", "/messages", body={"login_uid": "a", "uid": None}),

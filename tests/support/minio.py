@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.support.s3 import ACCESS_KEY, SECRET_KEY, Bucket, require_program
+from tests.support.s3 import ACCESS_KEY, SECRET_KEY, Bucket, require_program, send_request
 from tests.support.server import READY_TIMEOUT_S, ServerFailed, free_ports
 from wukong.util.process import die_with_parent
 
@@ -75,4 +75,4 @@ def _put_bucket(bucket: Bucket, query: str = "", body: bytes = b"") -> None:
     signature = f"AWS4-HMAC-SHA256 Credential={ACCESS_KEY}/{scope},SignedHeaders={names},Signature={key.hex()}"
     url = f"{bucket.endpoint}/{bucket.name}?{query}"
     request = urllib.request.Request(url, body, {**headers, "Authorization": signature}, method="PUT")
-    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10).close()
+    send_request(request)

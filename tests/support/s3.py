@@ -2,6 +2,8 @@
 
 import os
 import shutil
+import urllib.error
+import urllib.request
 from typing import Any
 
 import pytest
@@ -53,3 +55,13 @@ class Bucket:
     def objects(self, prefix: str = "") -> dict[str, int]:
         """The sizes of all objects under a prefix, by the rest of their names."""
         return {each["path"]: each["size"] for each in self.client(prefix).list().collect()}
+
+
+def send_request(request: urllib.request.Request) -> None:
+    """Send a request to a store without a proxy. Raises OSError unless it succeeds."""
+    try:
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=10).close()
+    except urllib.error.HTTPError as error:
+        # An open response would fail a later test with a warning.
+        error.close()
+        raise

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from obstore.exceptions import BaseError
 
-from tests.support.s3 import ACCESS_KEY, BUCKET, SECRET_KEY, Bucket, find_program, require_program
+from tests.support.s3 import ACCESS_KEY, BUCKET, SECRET_KEY, Bucket, find_program, require_program, send_request
 from tests.support.server import READY_TIMEOUT_S, ServerFailed, free_ports
 from wukong.util.process import die_with_parent
 
@@ -83,7 +83,7 @@ class Seaweed(Bucket):
         while self._process.poll() is None and time.monotonic() < deadline:
             with contextlib.suppress(OSError, BaseError):
                 if not has_bucket:
-                    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(folder, timeout=10).close()
+                    send_request(folder)
                     has_bucket = True
                 # Version 4.18 holds each upload but the first until it has run for 15 s.
                 for _ in range(2):

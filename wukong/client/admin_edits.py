@@ -8,6 +8,7 @@ from typing import Final
 
 from wukong.client.admin_transport import AdminTransport
 from wukong.client.errors import ApiRefused, ApiUnavailable
+from wukong.client.ids import prepare_body
 from wukong.client.message import Payload, Reaction, payload_bytes
 from wukong.client.models import (
     Changed,
@@ -48,6 +49,7 @@ class EditMethods(AdminTransport, ABC):
         """
         channel = channel_body(channel_id, channel_type, login_uid=login_uid)
         edit = {**channel, "message_id": str(message_id), "payload": b64encode(payload_bytes(payload)).decode()}
+        prepare_body(edit)  # An invalid id must raise before the lookup is sent.
         # A former member would not get the newest version. Only a chat of two needs its user.
         reader = login_uid if channel_type in (ChannelType.PERSON, ChannelType.AGENT) else ""
         lookup = {**channel, "login_uid": reader, "message_ids": [message_id]}
