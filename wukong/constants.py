@@ -69,6 +69,8 @@ AGENT_GROUP: Final = int(ChannelType.AGENT_GROUP)
 
 OPEN_CHANNEL_TYPES: Final = (CUSTOMER_SERVICE, INFO, AGENT)
 """As in WuKongIM, a user can send to these without being added, and no denylist or block stops them."""
+TYPES_WITHOUT_CONVERSATIONS: Final = (TEMP, LIVE)
+"""Channels of these types are in no list of chats, neither on the server nor in the SDKs."""
 
 
 class DeviceFlag(IntEnum):

@@ -10,6 +10,7 @@ from wukong.api.docs.openapi import Schemas
 from wukong.api.user_calls.fields import ChatFields
 from wukong.api.user_calls.table import CallKind
 from wukong.channel.shapes import MessageShape
+from wukong.constants import TYPES_WITHOUT_CONVERSATIONS
 
 
 def declare_calls(calls: Mapping[str, CallKind]) -> str:
@@ -27,6 +28,7 @@ def declare_calls(calls: Mapping[str, CallKind]) -> str:
         writer.interface("ChatSwitches", _object_of(switches, "A user's own settings of a chat.")),
         f"/** @internal */\nexport const CHAT_SWITCHES = {json.dumps(list(switches))} as const;\n",
         f"/** @internal */\nexport const READ_CALLS: readonly string[] = {json.dumps(reads)};\n",
+        f"/** @internal */\nexport const LIVE_TYPES: readonly number[] = {json.dumps(TYPES_WITHOUT_CONVERSATIONS)};\n",
         *writer.interfaces(),
     ]
     return "\n".join(parts)

@@ -34,7 +34,6 @@ from wukong.channel import commands
 from wukong.channel.commands import decode_entry, encode_command, encode_entry, encode_pack
 from wukong.channel.integrations.webhooks import EVENT_NAMES, OFFLINE, UNREAD, cursor
 from wukong.channel.machine import Outcome, apply_pack
-from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.messages.edits import request_digest
 from wukong.channel.permissions import SUCCESS, is_denied
 from wukong.channel.queries import channels_with_rows
@@ -65,7 +64,7 @@ from wukong.channel.schema.replies import LIST_BUSY, Reply
 from wukong.channel.schema.rows import Replacement, UserRow
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.command_messages import pending_commands
-from wukong.constants import CUSTOMER_SERVICE, PERSON
+from wukong.constants import CUSTOMER_SERVICE, PERSON, TYPES_WITHOUT_CONVERSATIONS
 from wukong.limits import CHAT_ROWS_BYTES, MAX_CLOCK_AHEAD_MS
 from wukong.store.overlay import Overlay
 

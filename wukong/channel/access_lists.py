@@ -33,7 +33,7 @@ from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import Rows, State
-from wukong.constants import PERSON
+from wukong.constants import PERSON, TYPES_WITHOUT_CONVERSATIONS
 
 
 def _update_bound(state: State, c: commands.UpdateList) -> Bound:
@@ -126,7 +126,7 @@ def change_list(
         read_positions.announce_chat_change(state, channel, changed_uids)
         if state.settings.format < READ_POSITIONS_FORMAT:
             legacy.change_denials(state, channel, head, op, uids, lifted, put_or_delete_user)
-        elif channel.type not in read_positions.TYPES_WITHOUT_CONVERSATIONS:
+        elif channel.type not in TYPES_WITHOUT_CONVERSATIONS:
             legacy.restore_conversations(state, channel, head, lifted)
     return 0
 

@@ -117,7 +117,7 @@ async def test_open_raises_if_loading_positions_is_refused(server: FakeServer) -
         await connect(server.tcp, "b", sync=sync)
 
 
-@pytest.mark.parametrize("channel_type", [ChannelType.DATA, ChannelType.LIVE])
+@pytest.mark.parametrize("channel_type", [ChannelType.TEMP, ChannelType.LIVE])
 async def test_unlisted_channel_types_are_recovered(server: FakeServer, channel_type: int) -> None:
     class Listed(FakeSyncProvider):
         async def channels(self) -> list[object]:  # type: ignore[override]
@@ -133,14 +133,14 @@ async def test_unlisted_channel_types_are_recovered(server: FakeServer, channel_
 
 
 async def test_an_unlisted_channel_skips_messages_that_its_history_lacks_without_asking_again(server):
-    await fill(server, 5, channel_type=ChannelType.DATA)
-    del server.channel("g", ChannelType.DATA).messages[2]
+    await fill(server, 5, channel_type=ChannelType.TEMP)
+    del server.channel("g", ChannelType.TEMP).messages[2]
 
     class Unlisted(FakeSyncProvider):
         async def channels(self):
             return []
 
-    async with connect(server.tcp, "b", sync=Unlisted(server, "b"), positions={("g", ChannelType.DATA): 1}) as b:
+    async with connect(server.tcp, "b", sync=Unlisted(server, "b"), positions={("g", ChannelType.TEMP): 1}) as b:
         assert await seqs(b, 3) == [2, 4, 5]
         await b.wait_for(State.SYNCED)
     assert len(server.pulls) == 1

@@ -8,14 +8,13 @@ turns the check into a webhook event for each (users/reminders.py).
 from typing import Final, NamedTuple
 
 from wukong.channel.integrations import webhooks
-from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part, prefix_end, read_channel_part, seq_part
 from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
-from wukong.constants import FROM_BOT, SETTING_STREAM
+from wukong.constants import FROM_BOT, SETTING_STREAM, TYPES_WITHOUT_CONVERSATIONS
 from wukong.limits import SECOND_MS
 
 _DUE: Final = slice(len(row_keys.UNREAD_CHECK), len(row_keys.UNREAD_CHECK) + 8)

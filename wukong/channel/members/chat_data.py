@@ -2,7 +2,7 @@
 
 from wukong.channel.commands import SetChatData
 from wukong.channel.guards import subjects
-from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS, announce_chat_change
+from wukong.channel.members.read_positions import announce_chat_change
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import rule
 from wukong.channel.schema import row_keys
@@ -11,6 +11,7 @@ from wukong.channel.schema.replies import DONE, Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
+from wukong.constants import TYPES_WITHOUT_CONVERSATIONS
 
 
 def read_chat_data(state: State, part: bytes) -> bytes:

@@ -9,11 +9,8 @@ from wukong.channel.schema.formats import LEAVING_TIME_FORMAT, USER_CALLS_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Preferences, UserRow
 from wukong.channel.state import State
-from wukong.constants import LIVE, TEMP
+from wukong.constants import TYPES_WITHOUT_CONVERSATIONS
 from wukong.limits import MAX_ABSENCES
-
-# Channel types whose members have no conversation.
-TYPES_WITHOUT_CONVERSATIONS = (TEMP, LIVE)
 
 
 def announce_chat_change(state: State, channel: ChannelId, uids: list[str] | None) -> None:

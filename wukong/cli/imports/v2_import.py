@@ -10,7 +10,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from wukong.channel.members.read_positions import TYPES_WITHOUT_CONVERSATIONS
 from wukong.channel.schema.ids import ChannelId, implicit_members, shown_id, sorted_channel
 from wukong.cli.imports.doubts import Doubt
 from wukong.cli.imports.old_server import (
@@ -40,7 +39,17 @@ from wukong.cli.imports.transfer import (
     without_suffix,
 )
 from wukong.client.errors import AnswerTooLarge, ApiRefused
-from wukong.constants import AGENT, CMD_SUFFIX, DATA, LIVE, PERSON, SETTING_STREAM, SYSTEM_UID, TEMP
+from wukong.constants import (
+    AGENT,
+    CMD_SUFFIX,
+    DATA,
+    LIVE,
+    PERSON,
+    SETTING_STREAM,
+    SYSTEM_UID,
+    TEMP,
+    TYPES_WITHOUT_CONVERSATIONS,
+)
 
 # Page size for a user's conversations if all of them exceed a response.
 PAGE_CONVERSATIONS: Final = 20

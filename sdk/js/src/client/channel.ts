@@ -1,10 +1,11 @@
 /** Channel types, and the names of chats in the client and in calls. */
 
+// The channel types of live rooms, which have no entry in the list of chats.
+export { LIVE_TYPES } from "./answers.js";
+
 export const PERSON = 1;
 export const GROUP = 2;
 export const AGENT = 11;
-/** The channel types of live rooms, which have no entry in the list of chats. */
-export const LIVE_TYPES = [8, 9];
 
 export const SYSTEM_UID = "____system";
 
