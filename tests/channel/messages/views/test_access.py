@@ -68,9 +68,9 @@ def test_a_muted_or_denied_member_reads_and_takes_back_but_does_not_write(channe
 
 
 @pytest.mark.parametrize("leave", [commands.RemoveMembers(GROUP, ["bob"]), commands.PutChannel(GROUP, None, [], True)])
-def test_a_former_member_may_do_nothing_unless_the_back_end_vouches_for_them(leave: Command) -> None:
+def test_a_former_member_may_only_catch_up_unless_the_back_end_vouches_for_them(leave: Command) -> None:
     (slot := chat_of_ann_and_bob(GROUP)).do(leave)
-    assert allowed(slot, GROUP) == set()
+    assert allowed(slot, GROUP) == {Action.CATCH_UP}
     assert allowed(slot, GROUP, is_vouched=True) == ALL - {Action.LIST}
     slot.do(commands.MuteInChannel(GROUP, "bob", True))
     assert allowed(slot, GROUP, is_vouched=True) == ALL - {Action.LIST} - WRITING

@@ -7,12 +7,14 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from wukong.api.user_calls.lists.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows
+from wukong.channel.messages.views.access import Access
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import PERSON
 from wukong.node.chat_lists import Chat
 from wukong.util.work_queue import TimeSlice
 
 LIST_LIMIT_COUNT: Final = 20_000
+UNLISTED_LIMIT_COUNT: Final = 5_000
 _SORTED_PER_STEP: Final = 1_000
 _TAG_BYTES_PER_STEP: Final = 1_000 * TAG_BYTES
 _LATEST_S: Final = (1 << 63) - 1
@@ -29,7 +31,7 @@ class Selection(NamedTuple):
 
 
 class Listed(msgspec.Struct, gc=False):
-    """A listed chat."""
+    """A chat that has an entry."""
 
     order: bytes
     """Sorts pinned chats first, then the newest."""
@@ -50,6 +52,7 @@ class ListPass:
         self._entries, self._selection = entries, selection
         self._tags_by_prefix: dict[bytes, bytes] = {}
         self._listed: list[Listed] = []
+        self._unlisted: list[Listed] = []
         self.tags: dict[bytes, None] = {}
         """The client's tags, in its order."""
         self.changed: list[Listed] = []
@@ -74,10 +77,11 @@ class ListPass:
                 await time_slice.yield_if_expired()
             await time_slice.yield_if_expired()
             # A sorted list takes in a few more chats quickly, while sorting all at the end would block the event loop.
-            if len(self._listed) >= sorted_count + _SORTED_PER_STEP:
+            if len(self._listed) + len(self._unlisted) >= sorted_count + _SORTED_PER_STEP:
                 self._sort_and_cut()
-                sorted_count = len(self._listed)
+                sorted_count = len(self._listed) + len(self._unlisted)
         self._sort_and_cut()
+        self._listed += self._unlisted
         self.changed = [each for each in self._listed if each.known_tag is None]
         self.kept_tags.update(each.known_tag for each in self._listed if each.known_tag is not None)
 
@@ -101,8 +105,9 @@ class ListPass:
         return others
 
     def _examine(self, rows: TaggedRows) -> None:
-        (chat, tag, _, _), view, selection = rows, self._entries.listed_view(rows), self._selection
-        if view is None or (row := view.row) is None:
+        (chat, tag, _, _), view, selection = rows, self._entries.view(rows), self._selection
+        if not view.is_listed or (row := view.row) is None:
+            self._examine_unlisted(chat, view)
             return
         known_tag = self._tags_by_prefix.get(tag[:PREFIX_BYTES])
         if known_tag not in (None, tag) and known_tag != self._entries.tag(view.channel, tag, view.last_message):
@@ -114,12 +119,19 @@ class ListPass:
             badge_count = 0 if row.is_muted else unread_count
             self.unread_count += badge_count
         if selection is None or selection.unread != "only" or is_unread:
-            order = (b"0" if row.is_pinned else b"1") + (_LATEST_S - view.activity_s).to_bytes(8, "big") + view.part
+            order = (b"0" if row.is_pinned else b"1") + _by_time(view.activity_s, view)
             self._listed.append(Listed(order, chat, view.channel, last_seq, is_unread, badge_count, known_tag))
         elif known_tag is not None:
             self.displaced_tags.append(known_tag)
 
+    def _examine_unlisted(self, chat: Chat, view: Access) -> None:
+        if end := self._entries.find_unlisted(view):
+            order, known_tag = _by_time(end.timestamp, view), end.tag if end.tag in self.tags else None
+            self._unlisted.append(Listed(order, chat, view.channel, end.last_seq, False, 0, known_tag))
+
     def _sort_and_cut(self) -> None:
+        self._unlisted.sort(key=attrgetter("order"))
+        del self._unlisted[UNLISTED_LIMIT_COUNT:]
         listed, selection = self._listed, self._selection
         listed.sort(key=attrgetter("order"))
         if selection is None:
@@ -134,3 +146,8 @@ class ListPass:
             self.unread_beyond_count += each.badge_count
             if each.known_tag is not None:
                 self.displaced_tags.append(each.known_tag)
+
+
+def _by_time(timestamp: int, view: Access) -> bytes:
+    """A key that sorts the newest chats first."""
+    return (_LATEST_S - timestamp).to_bytes(8, "big") + view.part

@@ -11,6 +11,7 @@ from wukong.api.chats.reader import ChatReader
 from wukong.api.http.request import refuse_if
 from wukong.api.messages.extras import MessageExtras
 from wukong.api.user_calls.answers import (
+    ABSENCES,
     ANSWER_LIMIT_BYTES,
     EPOCH,
     FIRST_SEQ,
@@ -24,6 +25,7 @@ from wukong.api.user_calls.answers import (
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import Number, PreviewFields, ReadFields, Switch
 from wukong.api.user_calls.messages.cursors import end_cursor
+from wukong.api.user_calls.messages.former_members import shape_for_former_member, skip_old_messages
 from wukong.api.user_calls.previews import CUT, Previews
 from wukong.channel.messages.views.access import Action
 from wukong.channel.schema.effects import Message
@@ -52,6 +54,7 @@ class HistoryAnswer(msgspec.Struct, kw_only=True):
     last_seq: Annotated[int, LAST_SEQ]
     cursor: Annotated[str, "The cursor from which `changes` keeps these messages up to date"]
     epoch: Annotated[str, EPOCH]
+    absences: Annotated[list[tuple[int, int]] | msgspec.UnsetType, f"{ABSENCES}, within this page"] = msgspec.UNSET
 
 
 class MessagesFields(PreviewFields, kw_only=True):
@@ -84,12 +87,17 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     )
     refuse_if(bool(fields.as_member) and fields.above is None, "`as_member` can only be used together with `above`")
     limit = min(max(DEFAULT_LIMIT_COUNT if fields.limit is None else fields.limit, 1), MESSAGES_LIMIT_COUNT)
+    if fields.as_member:
+        call.action = Action.CATCH_UP
     chat = await call.open_chat(fields, lambda chat: _read_nearest(chat, fields, limit))
+    if not chat.access.is_member:
+        return await _history_of_former_member(call, chat, fields, limit)
     first, last = chat.first_seq, chat.last_seq
     # The cursor comes first, so that the feeds have every change that the page lacks.
     cursor = end_cursor(call, chat)
     may_count = chat.access.may(Action.COUNT_MEMBERS)
     nearest = _read_nearest(chat, fields, limit)
+    absences = _absences(chat, nearest)
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
     if nearest and (fields.counts is None or fields.counts):
         await extras.count_readers(call.uid, may_count=may_count, counts_only_people=True)
@@ -102,7 +110,8 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     else:
         page.fill(list(map(with_text_ids, shape_messages(chat.channel, nearest[:limit], call.slots.settings))))
     by_seq = {message.message_seq: item for message, item in zip(nearest, page.items, strict=False)}
-    has_older, has_newer = min(by_seq, default=first) > first, max(by_seq, default=last) < last
+    oldest, newest = min(by_seq, default=first), max(by_seq, default=last)
+    has_older, has_newer = oldest > first, newest < last
     return HistoryAnswer(
         messages=[by_seq[seq] for seq in sorted(by_seq)],
         more=has_older if fields.above is None else has_newer,
@@ -111,13 +120,46 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
         last_seq=last,
         cursor=cursor.text,
         epoch=str(cursor.changes.epoch),
+        absences=[(max(a, oldest), min(b, newest)) for a, b in absences if a <= newest and oldest <= b]
+        or msgspec.UNSET,
+    )
+
+
+def _absences(chat: ChatReader, messages: list[Message]) -> list[tuple[int, int]]:
+    """The absences between the first and the last of some messages. The back end may vouch for a user who has none."""
+    if not messages or not chat.access.is_stored_member:
+        return []
+    seqs = [message.message_seq for message in messages]
+    return chat.access.absences(min(seqs), max(seqs))
+
+
+async def _history_of_former_member(call: Call, chat: ChatReader, fields: HistoryFields, limit: int) -> HistoryAnswer:
+    """A page for `as_member` that reveals nothing from after the user left."""
+    access, epoch = chat.access, call.epoch
+    period, visibility, first_seq = access.last_period, access.visibility, access.begin_seq + 1
+    assert period is not None
+    page, seq = AnswerList[MessageShape](limit, page_limit_bytes(fields.page_bytes)), period.until_seq
+    for message in _read_nearest(chat, fields, limit):
+        await page.add(shape_for_former_member(call.slots, chat.channel, message, call.uid, visibility))
+        seq = message.message_seq
+        if page.is_full:
+            break
+    return HistoryAnswer(
+        messages=page.items,
+        more=seq < period.until_seq,
+        first_seq=first_seq,
+        last_seq=period.until_seq,
+        cursor="",
+        epoch=str(epoch),
     )
 
 
 def _read_nearest(chat: ChatReader, fields: HistoryFields, limit: int) -> list[Message]:
     """Read the candidates for a page, the nearest to the requested seq first. Any prefix of them has no gap."""
     if fields.as_member:
-        memberships = chat.access.seqs_as_member(fields.above or 0, is_vouched=chat.access.is_vouched)
+        access, above = chat.access, fields.above or 0
+        above = above if access.is_member else skip_old_messages(access, above)
+        memberships = access.seqs_as_member(above, is_vouched=access.is_vouched)
         pieces = (chat.read_piece(seqs, limit, ANSWER_LIMIT_BYTES, newest=False) for seqs in memberships)
         return next(filter(None, pieces), [])
     newer, older = call_page(chat.last_seq, below=fields.below, above=fields.above, around=fields.around)

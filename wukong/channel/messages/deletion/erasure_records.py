@@ -9,7 +9,7 @@ from hashlib import blake2b
 import msgspec
 
 from wukong.channel.commands import ERASURE_DIGEST_BYTES, RecordErasure
-from wukong.channel.messages.sending import last_message_id
+from wukong.channel.messages.messages import last_message_id
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
