@@ -204,6 +204,7 @@ class Members(Calls):
             conversation.exists or create_conversations,
         )
         conversation.reports_removal &= not conversation.exists
+        conversation.has_joined_id = self.settings.format >= 16
 
     def _leave_conversation(self, channel: Channel, uid: str) -> None:
         conversation = channel.conversations.setdefault(uid, ConversationState(exists=False))
@@ -213,6 +214,9 @@ class Members(Calls):
         elif not conversation.exists:
             conversation.move(read=len(channel.chat))
         conversation.visible_until, conversation.updated_ms = len(channel.chat), self.now_ms
+        conversation.has_joined_id = False
+        if self.settings.format >= 16 and channel.id.type not in (TEMP, LIVE):
+            conversation.periods.append(range(channel.before_membership[uid][False] + 1, len(channel.chat) + 1))
 
     def _leave(self, channel: Channel, uid: str) -> None:
         channel.history.append((self.position, uid, False))

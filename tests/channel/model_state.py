@@ -88,6 +88,9 @@ class ConversationState:
     is_opened: bool = False
     hidden: int = 0
     reports_removal: bool = False
+    periods: list[range] = field(default_factory=list)
+    """The seqs of each membership that has ended since format 16."""
+    has_joined_id: bool = False
 
     def move(self, *, read: int = 0, deleted: int = 0) -> None:
         """Move positions forward, and across absences that directly follow them."""
