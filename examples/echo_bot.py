@@ -38,8 +38,8 @@ def save(path: Path | None, bot: im.Client) -> None:
 
 
 async def answer(bot: im.Client, message: im.Message) -> None:
-    # No answer to itself on another device, to the system account, to commands, or to edits and recalls.
-    if message.from_uid in ("", bot.uid) or message.sync_once or message.is_change or message.recalled:
+    # No answer to itself on another device, to the system account, to commands, or to recalled messages.
+    if message.from_uid in ("", bot.uid) or message.sync_once or message.recalled:
         return
     # For a file, `text` is its JSON. That has the file's secret URL, which a recall would not remove from the answer.
     is_json = message.text.startswith("{") and message.text.encode() == message.payload
@@ -70,7 +70,6 @@ async def main(tcp: str, user_token: str | None, uid: str, positions: Path | Non
         tcp,
         uid,
         token=user_token,
-        calls=True,
         positions=stored_positions,
         epoch=epoch,
         start="unread",

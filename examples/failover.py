@@ -123,7 +123,7 @@ if __name__ == "__main__":
     parser.add_argument("--api", default="http://127.0.0.1:5001,http://127.0.0.1:5002,http://127.0.0.1:5003")
     parser.add_argument("--tcp", default="127.0.0.1:5100,127.0.0.1:5101,127.0.0.1:5102")
     parser.add_argument("--seconds", type=int, default=20, help="how long to send messages")
-    parser.add_argument("--no-catch-up", dest="catch_up", action="store_false", help="connect without calls=True")
+    parser.add_argument("--no-catch-up", dest="catch_up", action="store_false", help="connect with calls=False")
     try:
         status = asyncio.run(main(**vars(parser.parse_args())))
     except* im.ClientError as errors:

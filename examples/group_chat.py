@@ -33,9 +33,9 @@ async def main(api: str, tcp: str, token: str | None) -> None:
     async with AdminClient(api, token) as admin:
         await admin.create_channel(GROUP, subscribers=["alice", "bob"])
         async with (
-            connect(tcp, "alice", token=await admin.new_token("alice"), calls=True) as alice,
-            connect(tcp, "bob", token=await admin.new_token("bob"), calls=True) as bob,
-            connect(tcp, "carol", token=await admin.new_token("carol"), calls=True) as carol,
+            connect(tcp, "alice", token=await admin.new_token("alice")) as alice,
+            connect(tcp, "bob", token=await admin.new_token("bob")) as bob,
+            connect(tcp, "carol", token=await admin.new_token("carol")) as carol,
         ):
             await say(alice, "Sunday?")
             await show_next(bob)

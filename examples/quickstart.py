@@ -21,8 +21,8 @@ async def main(api: str, tcp: str, token: str | None) -> None:
         # The users' work, with tokens that the back end gives them. With their own calls nothing is missed, even if the
         # connection is lost in between.
         async with (
-            connect(tcp, "alice", token=await admin.new_token("alice"), calls=True) as alice,
-            connect(tcp, "bob", token=await admin.new_token("bob"), calls=True) as bob,
+            connect(tcp, "alice", token=await admin.new_token("alice")) as alice,
+            connect(tcp, "bob", token=await admin.new_token("bob")) as bob,
         ):
             sent = await alice.send("quickstart", ChannelType.GROUP, text_payload("noon?"))
             print(f"alice: stored as message {sent.message_seq} of the group")

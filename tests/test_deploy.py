@@ -13,6 +13,7 @@ import aiohttp
 import pytest
 import yaml
 
+from tests.support.binary_client import connect
 from tests.support.files import reserve
 from tests.support.http import Api
 from tests.support.nginx import NGINX, running_nginx, unchecked_tls
@@ -20,7 +21,7 @@ from tests.support.pages import blocks_of
 from tests.support.server import ROOT, ServerProcess, free_ports
 from wukong.cli.config import _BackendSecrets, _Choices, _first_configuration
 from wukong.cli.container.entrypoint import add_published_defaults
-from wukong.client import connect, text_payload
+from wukong.client import text_payload
 from wukong.config import load_config
 from wukong.constants import OPEN_CHANNEL_TYPES, ChannelType
 from wukong.limits import MIB

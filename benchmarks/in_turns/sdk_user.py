@@ -48,7 +48,7 @@ async def main(job: Any) -> None:
     async with AdminClient(job["api"]) as admin, AsyncExitStack() as stack:
 
         async def log_in(uid: str) -> Client:
-            client = connect(job["tcp"], uid, token=job["token"], device_flag=DeviceFlag.WEB)
+            client = connect(job["tcp"], uid, token=job["token"], device_flag=DeviceFlag.WEB, calls=False)
             return await stack.enter_async_context(client)
 
         user = User(job, admin, [[await log_in(uid) for uid in pair] for pair in job["pairs"]])

@@ -68,7 +68,7 @@ async def check_calls(directory: Path, host: str) -> None:
         await admin.add_subscribers("offline", 2, ["alice", *(f"user{port}" for port in TCP_PORTS)])
         await admin.send_message("offline", 2, text_payload("hello"), from_uid="alice")
     for port in TCP_PORTS:
-        async with connect(f"{host}:{port}", f"user{port}", calls=True, start="unread") as client:
+        async with connect(f"{host}:{port}", f"user{port}", start="unread") as client:
             assert (await asyncio.wait_for(anext(client), TIMEOUT_S)).text == "hello"
 
 

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.binary_client import connect
 from wukong.app.server import Server
-from wukong.client import AdminClient, ApiError, ConnectFailed, connect
+from wukong.client import AdminClient, ApiError, ConnectFailed
 from wukong.config import load_config
 from wukong.protocol.codec import encode
 from wukong.protocol.packets import Connect

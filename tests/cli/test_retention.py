@@ -6,10 +6,11 @@ from uuid import uuid4
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.binary_client import connect
 from tests.support.fake_server import FakeServer, in_thread
 from tests.support.server import ServerProcess
 from wukong.cli import retention
-from wukong.client import ApiUnavailable, ChannelType, ClientError, connect, text_payload
+from wukong.client import ApiUnavailable, ChannelType, ClientError, text_payload
 
 NO_LOSS = {"deletes": {"messages": 0, "channels": 0}}
 

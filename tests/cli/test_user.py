@@ -6,12 +6,13 @@ from uuid import uuid4
 import pytest
 
 from tests.cli.conftest import RunWukong, json_output
+from tests.support.binary_client import connect
 from tests.support.cluster import ClusterProcesses
 from tests.support.released import NEWEST, released_program
 from tests.support.server import ServerProcess
 from tests.support.wire import Client, Kind, unique
 from wukong.cli.common.output import run
-from wukong.client import AdminClient, DeviceFlag, Kicked, connect
+from wukong.client import AdminClient, DeviceFlag, Kicked
 
 
 async def log_in(stack: AsyncExitStack, server: ServerProcess, uid: str) -> Client:

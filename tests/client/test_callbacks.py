@@ -8,9 +8,10 @@ from itertools import product
 import pytest
 
 from tests.client.conftest import QUICK, miss, texts
+from tests.support.binary_client import connect
 from tests.support.fake_server import FakeServer
 from tests.support.waiting import until
-from wukong.client import State, StateChange, callbacks, connect
+from wukong.client import State, StateChange, callbacks
 
 
 class BackendDown(Exception):

@@ -5,8 +5,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.server import ServerProcess
-from wukong.client import AdminClient, ChannelType, HttpSyncProvider, connect
+from wukong.client import AdminClient, ChannelType, HttpSyncProvider
 
 GROUP = ChannelType.GROUP
 

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from tests.client.conftest import QUICK, address_of, miss, publish, texts
+from tests.support.binary_client import connect
 from tests.support.fake_server import GROUP, PERSON, FakeServer, Session
 from tests.support.waiting import until
 from wukong.client import (
@@ -22,7 +23,6 @@ from wukong.client import (
     LoginRefused,
     State,
     StateChange,
-    connect,
 )
 from wukong.protocol.packets import Send
 

@@ -25,8 +25,9 @@ import pytest
 from aiohttp import ClientSession, web
 from aiohttp.test_utils import TestClient, TestServer
 
+from tests.support.binary_client import connect
 from tests.support.server import ROOT, ServerProcess, free_ports
-from wukong.client import AdminClient, Client, SendRefused, connect, text_payload
+from wukong.client import AdminClient, Client, SendRefused, text_payload
 from wukong.config import config_keys
 from wukong.limits import MAX_EDIT_BYTES
 from wukong.webhook.signature import signed_headers

@@ -5,9 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.cluster import running_cluster
 from tests.support.fake_server import FakeServer
-from wukong.client import AdminClient, ChannelType, ConnectFailed, HttpSyncProvider, State, connect
+from wukong.client import AdminClient, ChannelType, ConnectFailed, HttpSyncProvider, State
 from wukong.client.connection import heartbeat
 
 GROUP = ChannelType.GROUP

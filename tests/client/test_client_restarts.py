@@ -6,9 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.server import ServerProcess
 from tests.support.waiting import until
-from wukong.client import AdminClient, Backoff, ChannelType, Client, HttpSyncProvider, State, connect
+from wukong.client import AdminClient, Backoff, ChannelType, Client, HttpSyncProvider, State
 
 GROUP = ChannelType.GROUP
 KILLS_COUNT = 3

@@ -86,7 +86,7 @@ async def test_a_large_file_is_streamed_and_refusals_have_the_servers_code(node,
 
 async def test_wrong_arguments_say_what_to_do(node, admin, tmp_path: Path) -> None:
     async with await user(node, admin, "dan", calls=False) as dan:
-        with pytest.raises(RuntimeError, match="calls=True"):
+        with pytest.raises(RuntimeError, match="omit calls=False"):
             await dan.send_file("ben", PERSON, b"x", name="x")
     for file, text in ((b"x", "name is required"), (tmp_path, "not a regular file")):
         with pytest.raises(ValueError, match=text):

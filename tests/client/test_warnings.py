@@ -19,7 +19,7 @@ def warnings(caplog):
 @pytest.mark.parametrize("events", [("reconnected", "gap"), ("gap", "reconnected")])
 async def test_a_client_that_cannot_catch_up_warns_once(server, warnings, events, has_provider):
     provider = server.provider("b") if has_provider else None
-    async with connect(server.tcp, "b", sync=provider, backoff=QUICK, gap_wait_s=0) as b:
+    async with connect(server.tcp, "b", calls=False, sync=provider, backoff=QUICK, gap_wait_s=0) as b:
         await publish(server, "first")
         assert (await texts(b, 1), warnings()) == (["first"], [])
         for event in events:
@@ -31,7 +31,7 @@ async def test_a_client_that_cannot_catch_up_warns_once(server, warnings, events
                 server.of("b").cut()
                 await server.until_logged_in("b", 2)
                 await b.wait_for(State.SYNCED)
-            assert [events[0] in text and "calls=True" in text for text in warnings()] == [True] * (not has_provider)
+            assert [events[0] in text and "calls=False" in text for text in warnings()] == [True] * (not has_provider)
 
 
 async def test_the_servers_hint_is_logged_once_per_client_and_path(warnings):
@@ -47,7 +47,7 @@ async def test_the_servers_hint_is_logged_once_per_client_and_path(warnings):
 
 @pytest.mark.parametrize("options", [{"start": "unread"}, {"positions": {("g", 2): 1}}])
 async def test_a_start_in_the_past_warns_if_the_client_cannot_fetch_messages(server, warnings, options):
-    connect(server.tcp, "b", calls=True, **options)
-    assert warnings() == []
     connect(server.tcp, "b", **options)
-    assert ["calls=True" in text for text in warnings()] == [True]
+    assert warnings() == []
+    connect(server.tcp, "b", calls=False, **options)
+    assert ["calls=False" in text for text in warnings()] == [True]

@@ -12,10 +12,11 @@ import aiohttp
 import pytest
 from aiohttp import web
 
+from tests.support.binary_client import connect
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import Api, open_api, payload_of
 from tests.support.server import ServerProcess
-from wukong.client import SendRefused, connect
+from wukong.client import SendRefused
 
 pytestmark = pytest.mark.slow
 

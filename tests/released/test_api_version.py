@@ -52,7 +52,7 @@ async def test_a_live_notice_names_the_system_account_but_the_python_client_show
             open_api(server.http_url) as api,
             aiohttp.ClientSession() as session,
             session.ws_connect(server.ws_url) as socket,
-            Client(server.ws_url, uid="b", token="t") as client,
+            Client(server.ws_url, uid="b", token="t", calls=False) as client,
         ):
             await socket.send_json({"id": "1", "method": "connect", "params": {"uid": "c", "token": "t"}})
             await socket.receive()

@@ -6,13 +6,14 @@ from contextlib import closing
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.cluster import ClusterProcesses
 from tests.support.forkserver import run_wukong
 from tests.support.http import open_api
 from tests.support.released import released_program
 from tests.support.server import ROOT, ServerProcess
 from tests.support.waiting import until
-from wukong.client import LoginRefused, connect
+from wukong.client import LoginRefused
 
 PLACEHOLDER, SECRET = "${CLUSTER_SECRET}", "s" * 40
 

@@ -68,7 +68,7 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     revoker: str = ""
     """The user who recalled it; empty for the system account and for an erasure."""
     is_change: bool = False
-    """Not a new message: it replaces the one with the same message_id. Only with `calls=` or `changes=`."""
+    """Not a new message: it replaces the one with the same message_id. Only with `edits=True` or `changes=`."""
     is_pinned: bool = False
     reactions: tuple[Reaction, ...] = ()
     """Oldest first. Only in fetched messages, as from `AdminClient.sync_messages`, `messages` and `pins`."""

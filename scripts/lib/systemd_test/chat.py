@@ -32,7 +32,7 @@ def content_of(name: str) -> bytes:
 async def logged_in(site: aiohttp.ClientSession, uid: str, url: str = f"wss://{HOST}/ws") -> AsyncIterator[Client]:
     async with site.post(f"https://{HOST}/token", params={"me": uid}) as response:
         token = await response.text()
-    async with connect(url, uid, token=token, calls=True) as client:
+    async with connect(url, uid, token=token) as client:
         yield client
 
 
@@ -103,7 +103,8 @@ async def connect_many(count: int) -> None:
         async with AsyncExitStack() as stack:
             async with logins:
                 token = sign_token(secret, uid)
-                client = await stack.enter_async_context(connect(f"wss://{HOST}/ws", uid, token=token, tls=tls))
+                client = connect(f"wss://{HOST}/ws", uid, token=token, tls=tls, calls=False)
+                await stack.enter_async_context(client)
             await all_connected.wait()
             await client.send(
                 f"user{(number + 1) % count}", ChannelType.PERSON, text_payload("hello"), timeout=TIMEOUT_S

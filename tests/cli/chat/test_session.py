@@ -3,9 +3,10 @@ import asyncio
 import pytest
 
 from tests.cli.chat.script import Script
+from tests.support.binary_client import connect
 from tests.support.fake_server import GROUP, PERSON, FakeServer
 from wukong.cli.chat.session import HELP, ChatSession
-from wukong.client import AdminClient, Backoff, ChannelType, Kicked, State, StateChange, connect
+from wukong.client import AdminClient, Backoff, ChannelType, Kicked, State, StateChange
 
 
 @pytest.fixture

@@ -133,7 +133,7 @@ async def test_the_imported_cluster_gives_the_responses_that_v3_gave(
 
 async def can_log_in(server: ServerProcess, uid: str, token: str, device_id: str) -> bool:
     try:
-        async with Client(f"127.0.0.1:{server.tcp_port}", uid, token=token, device_id=device_id):
+        async with Client(f"127.0.0.1:{server.tcp_port}", uid, token=token, device_id=device_id, calls=False):
             return True
     except LoginRefused:
         return False

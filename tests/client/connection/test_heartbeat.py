@@ -10,8 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from tests.client.conftest import address_of, publish, texts
+from tests.support.binary_client import connect
 from tests.support.fake_server import GROUP
-from wukong.client import ClientLimits, SendTimeout, State, connect
+from wukong.client import ClientLimits, SendTimeout, State
 
 
 @pytest.fixture

@@ -10,11 +10,11 @@ import pytest
 from playwright.async_api import Browser, expect
 
 from tests.scenarios.console_page import READONLY, TOKEN, log_in, open_page, tab_to
+from tests.support.binary_client import connect
 from tests.support.browser import DESKTOP, PHONE, visiting
 from tests.support.cluster import ClusterProcesses
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
-from wukong.client import connect
 
 SECRET = "sixteen-bytes-of-secret"
 PROXIED = "https://console.example.com/two/"

@@ -12,11 +12,11 @@ from aiohttp.test_utils import TestServer
 from playwright.async_api import Browser, expect
 
 from tests.scenarios.console_page import TOKEN, log_in, open_page
+from tests.support.binary_client import connect
 from tests.support.browser import visiting
 from tests.support.files import download, file_settings, send_file, upload
 from tests.support.http import Api
 from tests.support.server import ROOT, ServerProcess, free_ports
-from wukong.client import connect
 
 PICTURE = (ROOT / "docs/images/demo-light-1280.png").read_bytes()
 

@@ -7,10 +7,11 @@ import pytest
 from playwright.async_api import Browser, expect
 
 from tests.scenarios.console_page import log_in, open_page
+from tests.support.binary_client import connect
 from tests.support.browser import visiting
 from tests.support.http import Api
 from tests.support.server import ServerProcess, free_ports
-from wukong.client import LoginRefused, connect
+from wukong.client import LoginRefused
 
 TOKEN = "an-operator-s-token"
 

@@ -17,6 +17,7 @@ from playwright.async_api import Browser, expect
 from tests.cli.cluster.dev_process import free_base_port
 from tests.scenarios.demo_page import line
 from tests.scenarios.elements_site import open_site, serving
+from tests.support.binary_client import connect
 from tests.support.pages import DOCS, Sandbox, blocks_of, ports_of, sandbox
 from tests.support.waiting import until
 from tests.support.wire import unique
@@ -26,7 +27,6 @@ from wukong.client import (
     ChannelType,
     LoginRefused,
     SendRefused,
-    connect,
     sign_token,
     text_payload,
     verify_webhook,

@@ -31,7 +31,7 @@ def test_a_killed_node_costs_messages_only_without_catching_up(tmp_path, catches
     assert "reconnected to" in output
     received, missed = map(int, re.findall(r"(\d+) messages: (\d+) missed, 0 duplicated, 0 out of order", output)[0])
     assert received + missed == 480
-    assert (missed > 0, example.returncode, "pass calls=True" in output) == (not catches_up,) * 3, output
+    assert (missed > 0, example.returncode, "omit calls=False" in output) == (not catches_up,) * 3, output
 
 
 @pytest.mark.slow

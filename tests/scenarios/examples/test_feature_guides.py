@@ -13,10 +13,11 @@ from playwright.async_api import Browser, Locator, expect
 
 from tests.cli.cluster.dev_process import free_base_port
 from tests.scenarios.demo_page import choose, line, open_chat, say
+from tests.support.binary_client import connect
 from tests.support.browser import visiting
 from tests.support.files import download
 from tests.support.pages import DOCS, Block, Sandbox, blocks_of, ports_of, sandbox
-from wukong.client import AdminClient, ChannelType, connect, text_payload
+from wukong.client import AdminClient, ChannelType, text_payload
 
 # The browser runs in the session's event loop, and `admin` must be closed in the loop that has used it.
 pytestmark = [pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]

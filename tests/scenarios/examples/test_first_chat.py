@@ -20,10 +20,11 @@ from tests.cli.cluster.dev_process import free_base_port
 from tests.compat import js_client
 from tests.scenarios.demo_page import choose, line, open_chat, say, window
 from tests.scenarios.guide_app import BUILDING, chat_in_lunch_club
+from tests.support.binary_client import connect
 from tests.support.browser import visiting
 from tests.support.pages import DOCS, Sandbox, blocks_of, ports_of, sandbox
 from tests.support.waiting import until
-from wukong.client import LoginRefused, connect
+from wukong.client import LoginRefused
 from wukong.webhook.signature import signed_headers
 
 pytestmark = pytest.mark.timeout(300)

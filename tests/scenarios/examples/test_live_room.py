@@ -9,9 +9,10 @@ from aiohttp.test_utils import TestClient, TestServer
 from playwright.async_api import Browser, expect
 
 from tests.scenarios.example_page import say
+from tests.support.binary_client import connect
 from tests.support.browser import PHONE, visiting
 from tests.support.server import ROOT, ServerProcess
-from wukong.client import AdminClient, ChannelType, connect, json_payload, text_payload
+from wukong.client import AdminClient, ChannelType, json_payload, text_payload
 
 SECRET, TOKEN = "s" * 32, "t" * 32
 LIVE = ChannelType.LIVE

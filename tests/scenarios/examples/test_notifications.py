@@ -27,10 +27,11 @@ from tests.scenarios.examples.notifying_app import (
 )
 from tests.scenarios.examples.subscribed_browser import subscribed_browser
 from tests.scenarios.push.vendors import Reply
+from tests.support.binary_client import connect
 from tests.support.browser import browsing
 from tests.support.pages import Block
 from tests.support.waiting import until
-from wukong.client import ChannelType, connect, sign_token
+from wukong.client import ChannelType, sign_token
 
 pytestmark = [pytest.mark.timeout(300), pytest.mark.asyncio(loop_scope="session")]
 GROUP = ChannelType.GROUP

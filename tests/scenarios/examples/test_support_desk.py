@@ -20,9 +20,10 @@ from playwright.async_api import Browser, Page, expect
 
 from tests.scenarios.demo_page import choose, line
 from tests.scenarios.example_page import say, use_released_client
+from tests.support.binary_client import connect
 from tests.support.browser import PHONE, visiting
 from tests.support.server import ROOT, ServerProcess, free_ports
-from wukong.client import AdminClient, ChannelType, Client, SendRefused, connect, text_payload
+from wukong.client import AdminClient, ChannelType, Client, SendRefused, text_payload
 
 pytestmark = pytest.mark.timeout(120)
 VISITORS = ChannelType.VISITORS

@@ -7,8 +7,9 @@ from collections.abc import Callable
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.server import ServerProcess
-from wukong.client import AdminClient, ApiRefused, ChannelType, Online, OnlineCount, SendRefused, connect
+from wukong.client import AdminClient, ApiRefused, ChannelType, Online, OnlineCount, SendRefused
 
 LIVE = ChannelType.LIVE
 TOKEN = "t" * 32

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.http import ApiError, open_api
 from tests.support.server import ServerProcess
-from wukong.client import connect
 
 pytestmark = pytest.mark.slow
 

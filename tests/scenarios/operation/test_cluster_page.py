@@ -13,12 +13,13 @@ import pytest
 import yaml
 
 from tests.scenarios.operation.manual import blocks_under, run_on
+from tests.support.binary_client import connect
 from tests.support.cluster import NodeProcess, merged
 from tests.support.forkserver import run_wukong
 from tests.support.http import NO_ANSWER, Api, ApiError, payload_of
 from tests.support.pages import DOCS
 from tests.support.waiting import TIMEOUT_S, until
-from wukong.client import connect, sign_token, text_payload
+from wukong.client import sign_token, text_payload
 from wukong.config import load_config
 from wukong.util.tasks import cancel_and_wait
 

@@ -15,11 +15,12 @@ from pathlib import Path
 import aiohttp
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.cluster import ClusterProcesses, running_cluster
 from tests.support.debian import library_variables, program
 from tests.support.server import ROOT, free_ports
 from tests.support.waiting import until
-from wukong.client import State, StateChange, connect
+from wukong.client import State, StateChange
 
 PORTS = {"5100": "tcp_port", "5200": "ws_port", "5001": "http_port"}
 

@@ -11,10 +11,10 @@ from pathlib import Path
 import psutil
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.certificates import write_certificate
 from tests.support.server import ROOT, ServerProcess
 from wukong.app.server import Server
-from wukong.client import connect
 from wukong.config import load_config
 from wukong.config.tls import tls_context_from_pem
 from wukong.errors import ConfigError

@@ -9,9 +9,10 @@ from typing import Any
 import aiohttp
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.routes import DECLARED_OPERATIONS
 from tests.support.server import ServerProcess, free_ports
-from wukong.client import LoginRefused, connect
+from wukong.client import LoginRefused
 from wukong.constants import MANAGER_UID
 
 MANAGER, BACK_END, NEXT = "secret-of-operators", "secret-of-back-ends", "secret-of-tomorrow"

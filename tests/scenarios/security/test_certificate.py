@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.certificates import write_certificate
 from tests.support.server import ServerProcess, changed, free_ports
 from tests.support.waiting import until
-from wukong.client import connect
 
 OFTEN = changed("wukong.app.certificate._CHECK_INTERVAL_S", 0.05)
 

@@ -8,11 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.binary_client import connect
 from tests.support.nginx import NGINX, running_nginx, unchecked_tls
 from tests.support.pages import DOCS, blocks_of
 from tests.support.server import ServerProcess, free_ports
 from tests.support.waiting import until
-from wukong.client import ConnectFailed, connect
+from wukong.client import ConnectFailed
 
 LIMIT = 2
 

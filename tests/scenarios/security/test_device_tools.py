@@ -13,11 +13,12 @@ from playwright.async_api import Browser, expect
 from tests.cli.conftest import RunWukong, json_output, wukong  # noqa: F401  # a fixture
 from tests.scenarios.backups import started
 from tests.scenarios.console_page import TOKEN, log_in
+from tests.support.binary_client import connect
 from tests.support.browser import visiting
 from tests.support.released import NEWEST, released_program
 from tests.support.server import ServerProcess, free_ports
 from tests.support.wire import unique
-from wukong.client import AdminClient, ApiRefused, Client, Device, Kicked, LoginRefused, connect
+from wukong.client import AdminClient, ApiRefused, Client, Device, Kicked, LoginRefused
 
 SETTINGS = {"managerToken": TOKEN, "tokenAuthOn": True, "wukong": {"slotCount": 2}}
 

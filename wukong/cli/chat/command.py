@@ -66,6 +66,7 @@ def chat(
                 token=user_token,
                 device_flag=device_flag,
                 device_id=device_id,
+                calls=False,
                 sync=provider,
                 changes=provider,
                 start="unread" if unread else "now",

@@ -23,7 +23,14 @@ REPEATABLE_CALLS: Final = frozenset({
     "file_urls", "edit", "recall",
 })  # fmt: skip
 """Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
-_NO_CALLS: Final = "this server does not support user calls; connect to a Wukong server, or pass calls=False"
+CALLS_OFF_CODES: Final = ("calls_off", "token_not_checked", "not_granted", "unknown_call")
+"""A refusal of `sync` with one of these codes means that the client cannot catch up with calls."""
+_NO_CALLS: Final = "this server does not support user calls; they need a Wukong server without disableJSONRPC"
+_REMEDIES: Final = (
+    "The client needs these calls to receive messages without losses. Either allow them on the server, or pass "
+    "sync=HttpSyncProvider(admin, uid) to connect() to catch up over the HTTP API, or pass calls=False and miss the "
+    "messages that are sent during a reconnect"
+)
 
 
 class Caller:
@@ -131,6 +138,19 @@ class Caller:
             self._answers.pop(number, None)
 
 
+def no_calls_error(name: str) -> ApiRefused:
+    error = ApiRefused(name, 404, 404, _NO_CALLS)
+    error.code = "unknown_call"
+    return error
+
+
+def explain_missing_calls(refusal: ApiRefused) -> ApiRefused:
+    """Return the error for a program that reads messages although the server refuses the calls for catching up."""
+    error = ApiRefused(refusal.path, refusal.http_status, refusal.status, f"{refusal.msg}. {_REMEDIES}")
+    error.code = refusal.code
+    return error
+
+
 def _error_of(name: str, answer: CallAnswer) -> ApiRefused | ApiUnavailable:
     error: ApiRefused | ApiUnavailable
     if answer.status >= 500:
@@ -141,7 +161,7 @@ def _error_of(name: str, answer: CallAnswer) -> ApiRefused | ApiUnavailable:
         error.reason = answer.reason
     else:
         # WuKongIM answers "unknown method", without a status.
-        error = ApiRefused(name, 404, 404, _NO_CALLS)
-    error.code = answer.code if answer.status else "unknown_call"
+        return no_calls_error(name)
+    error.code = answer.code
     error.incomplete = answer.is_incomplete
     return error
