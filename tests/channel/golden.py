@@ -88,21 +88,21 @@ CHAPTERS = (
     "golden_v16_queues.json",
     "golden_v16_acks.json",
     "golden_v16_leaving.json",
+    "golden_v16_commands.json",
 )
 
 
-_CLOSED = ChannelId(2, "closed")
-_LEAVING: list[Command] = [
-    commands.PutChannel(_CLOSED, None, ["author", "leaver"]),
-    commands.SendMessage(_CLOSED, False, "author", b"before"),
-    commands.RemoveMembers(_CLOSED, ["leaver"]),
-    commands.SendMessage(_CLOSED, False, "author", b"after"),
-    commands.ForgetUser("leaver"),
-    commands.ForgetInChannel(_CLOSED, "leaver"),
-    commands.ForgetUser("author"),
+_ORDERS = ChannelId(2, "orders")
+_COMMANDS: list[Command] = [
+    commands.PutChannel(_ORDERS, None, ["stays", "leaves"]),
+    commands.SendMessage(_ORDERS, True, "stays", b"to the members"),
+    commands.SendMessage(_ORDERS, True, "stays", b"to two", recipients=["stays", "forgotten"]),
+    commands.RemoveMembers(_ORDERS, ["leaves"]),
+    *(commands.AcknowledgeCommands(_ORDERS, uid, 2) for uid in ("stays", "leaves", "forgotten")),
+    commands.ForgetUser("forgotten"),
 ]
 
-NEW: list[list[Command]] = [_LEAVING]
+NEW: list[list[Command]] = [_COMMANDS]
 
 
 def path(chapter: str) -> Path:

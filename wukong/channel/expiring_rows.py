@@ -1,4 +1,4 @@
-"""Rows that are deleted after a time: those that detect repeats of messages and edits, and those of slow mode."""
+"""Rows that are deleted after a time: those that detect repeats, and those of slow mode and of recent commands."""
 
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.row_keys import seq_part
@@ -24,3 +24,9 @@ def put_expiring(state: State, key: bytes, value: bytes) -> None:
         if row is not None and len(row) == EXPIRING_BYTES and row[:8] == old[1:9]:
             state.delete(old[9:])
     state.slot_row.expired_from = expired[-1][0] + b"\x00" if len(expired) == _EXPIRED_PER_ROW else end
+
+
+def delete_expiring(state: State, key: bytes, value: bytes) -> None:
+    """Delete a row of `put_expiring` before its time."""
+    state.delete(key)
+    state.delete(row_keys.EXPIRY_QUEUE + value[:8] + key)

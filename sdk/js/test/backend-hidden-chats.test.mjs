@@ -56,6 +56,12 @@ ruleTest("pages of hidden commands are acknowledged and skipped", async (start) 
   );
 });
 
+ruleTest("a client with a cursor gets only the id of a hidden command", async (start) => {
+  const rows = [HIDDEN, OPEN].map((row, index) => ({ ...row, message_idstr: `${index}`, acknowledged: false }));
+  const server = start({ commands: rows });
+  assert.deepEqual(await server.call("commands", { since: "0" }), [{ message_idstr: "0", hidden: true }, rows[1]]);
+});
+
 ruleTest("one call skips at most 100 pages of commands", async (start) => {
   const server = start({ commands: [HIDDEN] });
   await assert.rejects(server.call("commands", {}), { status: 503, code: "unavailable" });

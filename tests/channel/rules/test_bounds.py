@@ -44,6 +44,7 @@ TIDYING = {
     commands.SendMessage: EXPIRED_ROWS,
     commands.AnswerQuestion: EXPIRED_ROWS,
     commands.EditMessage: EXPIRED_ROWS,
+    commands.AcknowledgeCommands: EXPIRED_ROWS,
     # A lane has at most 160 pieces.
     commands.PostEvent: (bounds.rows(164, LONGEST_IDS_BYTES) + bounds.content(2 * MAX_EVENT_LANE_BYTES)) * 4,
     commands.StopAnswer: (bounds.rows(164, LONGEST_IDS_BYTES) + bounds.content(2 * MAX_EVENT_LANE_BYTES)) * 5,

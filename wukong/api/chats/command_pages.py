@@ -31,6 +31,11 @@ RESPONSE_PAYLOAD_BYTES = 8 * MIB
 POSITIONS_LIMIT_BYTES = MIB
 
 
+def acknowledgeable_count(uid: str) -> int:
+    """The most command messages of one acknowledgement, which deletes a row with the uid for each."""
+    return min(MAX_LIMIT, POSITIONS_LIMIT_BYTES // len(uid.encode()))
+
+
 class CommandPages:
     """Hands out a user's command messages page by page, and takes their acknowledgements."""
 
@@ -43,8 +48,7 @@ class CommandPages:
         """Read a user's unacknowledged command messages in order, and store how far they were read, for the ack.
 
         The page ends with the message that reaches limit_bytes. skips_disbanded: omit disbanded channels."""
-        # The acknowledgement deletes a row with the uid for each message.
-        remaining = min(page_size(limit, DEFAULT_LIMIT, MAX_LIMIT), POSITIONS_LIMIT_BYTES // len(uid.encode()))
+        remaining = min(page_size(limit, DEFAULT_LIMIT, MAX_LIMIT), acknowledgeable_count(uid))
         found: list[tuple[ChannelId, list[Message]]] = []
         payload_bytes = id_bytes = 0
         await self._slots.read_all()

@@ -28,7 +28,8 @@ def end_period(state: State, head: Head, row: UserRow) -> None:
     """Record in a member's row that they leave now."""
     if state.settings.format >= MEMBER_PERIODS_FORMAT:
         ids = row.joined_id, max(0, last_message_id(state))
-        ended = Period(row.intervals[-1].from_seq, head.last_seq, *ids, max(head.last_ts, head.cmd_ts), head.last_ts)
+        joined, times = row.intervals[-1], (max(head.last_ts, head.cmd_ts), head.last_ts)
+        ended = Period(joined.from_seq, head.last_seq, *ids, *times, joined.from_cmd, head.cmd_seq)
         row.periods = (*row.periods[1 - MAX_ENDED_PERIODS :], ended)
 
 

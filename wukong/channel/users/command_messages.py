@@ -9,6 +9,7 @@ from wukong.channel.commands import (
     AcknowledgeSync,
     RememberSync,
 )
+from wukong.channel.expiring_rows import EXPIRING_BYTES, delete_expiring, put_expiring
 from wukong.channel.guards import subjects
 from wukong.channel.members.members import put_or_delete_user
 from wukong.channel.messages.messages import (
@@ -23,6 +24,7 @@ from wukong.channel.rules.bounds import Bound
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
+from wukong.channel.schema.formats import RECENT_COMMANDS_FORMAT
 from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import (
@@ -36,21 +38,23 @@ from wukong.channel.schema.row_keys import (
 )
 from wukong.channel.schema.rows import Head, UserRow, encode
 from wukong.channel.state import State
-from wukong.limits import MIB
+from wukong.limits import ACKNOWLEDGED_COMMAND_MS, HOUR_MS, MIB
 
 # A contiguous acknowledgement checks this many earlier command messages. With more of them it does nothing.
 MAX_LOOK_BACK = 64
 # Payload bytes read at once from a user's command messages. The message that exceeds the limit is included.
 READ_BYTES = 2 * MIB
+# Written by `_keep_findable`.
+_RECENT_ROWS = 3
 
 _decode_positions = msgspec.msgpack.Decoder(list[tuple[ChannelId, int]]).decode
 
 
 def _acknowledge_bound(state: State, c: AcknowledgeCommands) -> Bound:
     part = channel_part(c.channel)
-    waiting, head = _first_named_command(state, part, c.uid), state.peek_head(part)
+    waiting, head = first_named_command(state, part, c.uid), state.peek_head(part)
     count = min(c.seq, head.cmd_seq) + 1 - waiting if waiting and head is not None else 0
-    return bounds.rows(max(0, count), bounds.size_of(c.channel.id, c.uid))
+    return bounds.rows(count + _RECENT_ROWS if count > 0 else 0, bounds.size_of(c.channel.id, c.uid))
 
 
 @rule(
@@ -68,7 +72,7 @@ def acknowledge_commands(state: State, command: AcknowledgeCommands) -> Reply:
         return Reply()
     row = state.user(part, uid)
     seq = min(command.seq, head.cmd_seq)
-    waiting = _first_named_command(state, part, uid) if head.named_seq else 0
+    waiting = first_named_command(state, part, uid) if head.named_seq else 0
     if command.contiguous and (
         0 < waiting < seq or (row is not None and not _is_next(state, channel, part, head, uid, row, seq))
     ):
@@ -85,7 +89,7 @@ def _is_next(state: State, channel: ChannelId, part: bytes, head: Head, uid: str
     """Whether a RECVACK may advance the user's position: all earlier command messages to members are acknowledged."""
     between = []
     remaining = MAX_LOOK_BACK
-    for previous, last in _memberships(channel, uid, row, head):
+    for previous, last in memberships(channel, uid, row, head):
         first, last = max(row.cmd_read, previous, head.first_cmd - 1) + 1, min(last, seq - 1)
         if first <= last:
             remaining -= last - first + 1
@@ -100,7 +104,7 @@ def _is_next(state: State, channel: ChannelId, part: bytes, head: Head, uid: str
     )
 
 
-def _memberships(channel: ChannelId, uid: str, row: UserRow, head: Head) -> list[tuple[int, int]]:
+def memberships(channel: ChannelId, uid: str, row: UserRow, head: Head) -> list[tuple[int, int]]:
     """(seq before, last seq) of the command messages in each period in which the user was a member.
 
     If the chat's rules limit the history, a new joining hides the earlier periods."""
@@ -110,7 +114,7 @@ def _memberships(channel: ChannelId, uid: str, row: UserRow, head: Head) -> list
     return [(interval.from_cmd, head.cmd_seq if interval.is_open else interval.until_cmd) for interval in intervals]
 
 
-def _first_named_command(state: State, part: bytes, uid: str) -> int:
+def first_named_command(state: State, part: bytes, uid: str) -> int:
     """The lowest unacknowledged command message that was sent to this user explicitly, or 0."""
     row = state.get(waiting_key(part, uid))
     return 0 if row is None else int.from_bytes(row, "big")
@@ -122,6 +126,33 @@ def _acknowledge_named(state: State, part: bytes, uid: str, waiting: int, seq: i
     for key, _ in state.scan(prefix + seq_part(waiting), prefix + seq_part(seq + 1)):
         state.delete(key)
     update_first_named_command(state, part, uid, seq)
+    if state.settings.format >= RECENT_COMMANDS_FORMAT:
+        _keep_findable(state, part, uid, waiting, seq)
+
+
+def _keep_findable(state: State, part: bytes, uid: str, first: int, last: int) -> None:
+    """Keep one row that leads the user's other programs to these acknowledged command messages, and to earlier ones."""
+    key = _recent_key(part, uid)
+    # Whole hours, so that most acknowledgements leave the queue of expiring rows alone.
+    expiry = seq_part(((state.now_ms + ACKNOWLEDGED_COMMAND_MS) // HOUR_MS + 1) * HOUR_MS)
+    old = state.get(key)
+    row = (expiry + (seq_part(first) if old is None else old[8:16]) + seq_part(last)).ljust(EXPIRING_BYTES, b"\0")
+    if old is not None and old.startswith(expiry):
+        state.put(key, row)
+        return
+    if old is not None:
+        delete_expiring(state, key, old)
+    put_expiring(state, key, row)
+
+
+def _recent_key(part: bytes, uid: str) -> bytes:
+    return row_keys.RECENT_NAMED_CMD + text_part(uid) + part
+
+
+def recent_named_seqs(state: State, part: bytes, uid: str) -> range:
+    """Seqs that include the command messages which name the user, and were acknowledged in the last week."""
+    row = state.get(_recent_key(part, uid)) or bytes(EXPIRING_BYTES)
+    return range(max(1, int.from_bytes(row[8:16], "big")), int.from_bytes(row[16:24], "big") + 1)
 
 
 @rule(RememberSync, bound=bounds.only_own_rows, subjects=lambda state, c: [subjects.value("sync", c.uid)])
@@ -207,7 +238,7 @@ def _commands_to_members(state: State, channel: ChannelId, part: bytes, uid: str
         return []
     messages: list[Message] = []
     size = 0
-    for previous, last in _memberships(channel, uid, row, head):
+    for previous, last in memberships(channel, uid, row, head):
         first = max(row.cmd_read, previous, head.first_cmd - 1) + 1
         while first <= last and len(messages) < limit and size < READ_BYTES:
             page = messages_up_to_size(
@@ -237,7 +268,7 @@ def parts_with_named_commands(state: State, uid: str, limit: int) -> list[bytes]
 
 def _named_commands(state: State, part: bytes, uid: str, limit: int) -> list[int]:
     """Seqs of a channel's unacknowledged command messages that were sent to the user explicitly, at most `limit`."""
-    if not (waiting := _first_named_command(state, part, uid)):
+    if not (waiting := first_named_command(state, part, uid)):
         return []
     prefix = named_prefix(part, uid)
     rows = state.scan(prefix + seq_part(waiting), prefix_end(prefix), limit=limit)
