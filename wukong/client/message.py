@@ -86,6 +86,8 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """For a streamed message that was fetched: `open`, `closed` if its text is complete, `error` or `cancelled`."""
     stream_error: str = ""
     """With the status `error`: what the writer has reported, if anything."""
+    is_stream_finished: bool = False
+    """For a streamed message that was fetched: whether `stream.finish` has ended all of its lanes."""
 
     @property
     def no_persist(self) -> bool:
