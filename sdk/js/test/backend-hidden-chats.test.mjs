@@ -45,6 +45,16 @@ ruleTest("`sync` has only the name and tag of a hidden chat, and no totals", asy
   });
 });
 
+ruleTest("`sync` passes `unlisted` and `last_id` on, and hides unlisted chats like others", async (start) => {
+  const chats = [OPEN, HIDDEN].map((chat) => ({ ...chat, tag: "t", unlisted: true, absences: [[1, 2]] }));
+  const server = start({ sync: { chats, last_id: "9" } });
+  assert.deepEqual(JSON.parse(JSON.stringify(await server.call("sync", { unlisted: true }))), {
+    chats: [chats[0], { ...HIDDEN, tag: "t", hidden: true }],
+    last_id: "9",
+  });
+  assert.deepEqual(server.takeCalls()[0].body, { unlisted: true });
+});
+
 ruleTest("pages of hidden commands are acknowledged and skipped", async (start) => {
   const pages = [[HIDDEN], [HIDDEN], [HIDDEN, OPEN], [HIDDEN], []];
   const server = start({ commands: () => pages.shift() });

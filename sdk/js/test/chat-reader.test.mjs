@@ -335,8 +335,9 @@ for (const [change, makeChange, expected] of [
       team.hint("chat_changed");
       await world.pass();
       await world.whileDisconnected(() => ["expired", "kept"].map((text) => team.store(text)));
-      chat.subscribe(() => {})();
+      const close = chat.subscribe(() => {});
       await world.pass();
+      close();
       world.silently(() => makeChange(team));
       team.isListed = true;
       team.hint("chat_changed");

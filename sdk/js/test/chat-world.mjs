@@ -34,6 +34,11 @@ class Group {
   /** Fields of the entry that a test may set. */
   state = { first_seq: 1, begin_seq: 0, read_seq: 0, members: 3 };
   isListed = true;
+  /** The chat is not in the list although the user is a member, as a live room. */
+  isUnlisted = false;
+  /** Set while the user is no member: the last seq that was sent to them. */
+  #leftSeq;
+  #absences = [];
   /** Changed rows and reactions. A cursor is the index after the last row; in a page also that after the last reaction. */
   #feed = [];
   #world;
@@ -44,7 +49,7 @@ class Group {
   }
 
   get entry() {
-    const [last, previous] = this.#visible.slice(-2).reverse();
+    const [last, previous] = this.#visible.slice(0, this.#leftSeq).slice(-2).reverse();
     const entry = {
       ...this.fields,
       ...this.state,
@@ -53,9 +58,42 @@ class Group {
       last_seq: this.rows.length,
       unread: this.rows.length - this.state.read_seq,
       cursor: this.#cursor.split(".")[0],
+      ...(this.#absences.length > 0 && { absences: this.#absences }),
+      ...(this.isUnlisted && { unlisted: true }),
+      ...(this.#leftSeq !== undefined && { last_seq: this.#leftSeq, timestamp: 1, unread: 0, cursor: "" }),
     };
     const hash = createHash("sha256").update(JSON.stringify([entry, this.#world.epoch]));
     return { ...entry, previous_id: previous?.message_idstr, tag: hash.digest("hex").slice(0, 12) };
+  }
+
+  leave() {
+    this.#leftSeq = this.rows.length;
+    this.isUnlisted = true;
+    this.hint("chat_changed");
+  }
+
+  rejoin() {
+    this.#absences = [...this.#absences, [this.#leftSeq + 1, this.rows.length]];
+    this.#leftSeq = undefined;
+    this.isUnlisted = false;
+    this.hint("chat_changed");
+  }
+
+  /** Returns the usual answer of a call in this chat. */
+  answer(name, body) {
+    if (body.as_member) {
+      const last_seq = this.#leftSeq ?? this.rows.length;
+      const isAbsent = (seq) => seq > last_seq || this.#absences.some(([first, last]) => first <= seq && seq <= last);
+      const rows = this.#visible.filter((row) => row.message_seq > body.above && !isAbsent(row.message_seq));
+      const messages = rows.filter(
+        (row, index) => index < body.limit && row.message_seq === rows[0].message_seq + index,
+      );
+      return { ...this.#ends, last_seq, messages, more: rows.length > messages.length, cursor: "" };
+    }
+    if (this.#leftSeq !== undefined) {
+      throw { code: 403, message: "no member", data: { code: "channel_not_accessible" } };
+    }
+    return this.answers[name]?.(body);
   }
 
   get #cursor() {
@@ -77,6 +115,7 @@ class Group {
   /** Stores a message without pushing it. */
   store(content, from_uid = "bob", fields = {}) {
     const id = `${(BigInt(Date.now() - ID_BASE_MS) << 22n) + BigInt(++this.#world.messagesCount * 1024)}`;
+    this.#world.lastId = id;
     const ids = { message_idstr: id, client_msg_no: `no-${id}`, message_seq: this.rows.length + 1 };
     const timestamp = Math.floor(Date.now() / 1000);
     this.rows.push({ ...this.fields, ...ids, header: {}, from_uid, timestamp, payload: toPayload(content), ...fields });
@@ -161,7 +200,7 @@ class Group {
       const messages = after === undefined ? rows.slice(-limit) : rows.slice(0, limit);
       const more = rows.length > limit;
       const sides = around ? { more: after > 0, more_above: more } : { more };
-      return { ...this.#ends, ...sides, messages, cursor: this.#cursor };
+      return { ...this.#ends, ...sides, messages, cursor: this.#cursor, absences: this.#absences };
     },
     changes: ({ cursor, extras }) => ({
       ...this.#ends,
@@ -189,6 +228,7 @@ class World {
   files = undefined;
   blocked = [];
   messagesCount = 0;
+  lastId = "0";
   /** The number of entries in an answer of `sync`. */
   pageCount = 200;
   /** False for acknowledgements without a checksum. */
@@ -397,27 +437,29 @@ class World {
     if (name === "blocked") {
       return { uids: this.blocked, next: "" };
     }
-    return this.#groups.get(body.channel_id)?.answers[name]?.(body) ?? {};
+    return this.#groups.get(body.channel_id)?.answer(name, body) ?? {};
   }
 
-  #sync({ have = "", chats, channel_id, limit = 1_000 }) {
+  #sync({ have = "", chats, channel_id, limit = 1_000, unlisted }) {
     const ids = chats?.map((each) => each.channel_id) ?? (channel_id && [channel_id]);
     const tags = have.match(/.{12}/g) ?? [];
-    const all = [...this.#groups.values()]
+    const entries = [...this.#groups.values()]
       .filter((group) => group.isListed && (!ids || ids.includes(group.fields.channel_id)))
       .map((group) => group.entry)
       .sort((a, b) => Number(b.message?.message_idstr ?? 0) - Number(a.message?.message_idstr ?? 0));
-    const listed = all.slice(0, limit);
+    const all = entries.filter((entry) => !entry.unlisted);
+    const listed = [...all.slice(0, limit), ...entries.filter((entry) => unlisted && entry.unlisted && entry.message)];
     const beyond = all.slice(limit);
     const changed = listed.filter((entry) => !tags.includes(entry.tag));
-    const countUnread = (entries) => entries.reduce((sum, entry) => sum + (entry.muted ? 0 : entry.unread), 0);
+    const countUnread = (some) => some.reduce((sum, entry) => sum + (entry.muted ? 0 : entry.unread), 0);
     return {
       chats: changed.slice(0, this.pageCount),
-      rest: changed.slice(this.pageCount).map((entry) => [entry.channel_id, GROUP, entry.last_seq]),
+      rest: changed.slice(this.pageCount).map((entry) => [entry.channel_id, entry.channel_type, entry.last_seq]),
       gone: tags.filter((tag) => !listed.some((entry) => entry.tag === tag)),
       displaced: tags.filter((tag) => beyond.some((entry) => entry.tag === tag)),
       more: false,
       epoch: this.epoch,
+      last_id: this.lastId,
       files: this.files,
       ...(!ids && { beyond: beyond.length, unread: countUnread(all), unread_beyond: countUnread(beyond) }),
     };

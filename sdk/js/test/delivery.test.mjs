@@ -76,29 +76,6 @@ chatTest("after that sync, new chats deliver at once and share a call for their 
   assert.deepEqual([calls, world.calls[0].chats.length], [["sync"], 5]);
 });
 
-chatTest("the messages from while the user was no member are not delivered", async (world, team) => {
-  team.fill(1);
-  const { heard } = await world.start({ listens: true });
-  await world.whileDisconnected(() => {
-    team.isListed = false;
-  });
-  await world.whileDisconnected(() => {
-    team.fill(3);
-    team.isListed = true;
-    team.state.begin_seq = 3;
-  });
-  assert.deepEqual(heard, ["4"]);
-});
-
-chatTest("the last messages of a chat that another device has deleted are delivered", async (world, team) => {
-  const { client, heard } = await world.start({ listens: true });
-  await world.whileDisconnected(() => {
-    team.fill(2);
-    team.isListed = false;
-  });
-  assert.deepEqual([heard, idsOf(client)], [["1", "2"], []]);
-});
-
 chatTest("later messages do not wait for deleted or refused ones", async (world, team) => {
   const { chat, heard } = await world.start({ listens: true });
   await world.whileDisconnected(() => {
@@ -119,6 +96,57 @@ chatTest("a client continues from the positions of an earlier one", async (world
   team.fill(2);
   assert.deepEqual((await world.start({ listens: true, positions: client.positions })).heard, ["2", "3"]);
 });
+
+chatTest("a program that resumes gets the chats that have begun meanwhile, and no older ones", async (world, team) => {
+  team.fill(2);
+  world.group("top").fill(1);
+  const options = { listens: true, chatCount: 1 };
+  const { positions } = (await world.start(options)).client;
+  await world.stop();
+  team.fill(2);
+  world.group("new").store("new");
+  world.group("new").state.read_seq = 1;
+  assert.deepEqual((await world.start({ ...options, positions })).heard.sort(), ["3", "4", "new"]);
+});
+
+chatTest("the positions of version 0.16 name the chats and the start", async (world, team) => {
+  team.fill(2);
+  world.group("other").store("old");
+  await world.pass();
+  const positions = { "2:team": 1, "0:since": Math.floor(Date.now() / 1000) };
+  world.group("other").store("new");
+  world.group("other").state.read_seq = 2;
+  assert.deepEqual((await world.start({ listens: true, start: "unread", positions })).heard.sort(), ["2", "new"]);
+});
+
+chatTest("the start is exact, also in the positions", async (world, team) => {
+  team.isListed = false;
+  const { message_idstr: id } = team.store("old");
+  const { client, heard } = await world.start({ listens: true });
+  const { positions } = client;
+  await world.whileDisconnected(() => {
+    team.isListed = true;
+    team.store("new", "bob", { message_idstr: `${BigInt(id) + 1n}` });
+  });
+  assert.deepEqual([heard, (await world.start({ listens: true, positions })).heard], [["new"], ["new"]]);
+});
+
+for (const options of [{}, { chatCount: 1 }]) {
+  chatTest(`a node without last_id gives a start for the options ${JSON.stringify(options)}`, async (world, team) => {
+    world.answers.sync = ({ last_id, ...page }) => page;
+    team.fill(2);
+    team.isListed = false;
+    world.group("pinned").fill(1);
+    world.group("top").fill(1);
+    const { heard } = await world.start({ listens: true, ...options });
+    await world.whileDisconnected(() => {
+      team.isListed = true;
+      team.fill(2);
+      world.group("new").store("new");
+    });
+    assert.deepEqual(heard.sort(), ["3", "4", "new"]);
+  });
+}
 
 chatTest("a chat whose id has a colon continues from its position", async (world) => {
   const group = world.group("order:17");
@@ -174,10 +202,10 @@ chatTest("an old chat that returns to a limited list does not deliver its read m
   world.group("other").fill(1);
   const { client, heard } = await world.start({ listens: true, chatCount: 1 });
   const release = world.hold("history");
-  await world.whileDisconnected(() => team.store("new"));
+  await world.whileDisconnected(() => [team.store("new"), team.store("newer")]);
   assert.deepEqual(client.positions["2:team"], undefined);
   await release();
-  assert.deepEqual([heard, client.positions["2:team"]], [["new"], 4]);
+  assert.deepEqual([heard, client.positions["2:team"]], [["new", "newer"], 5]);
 });
 
 chatTest("after a restore, new messages with used seqs are delivered", async (world, team) => {

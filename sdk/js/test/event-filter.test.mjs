@@ -1,81 +1,66 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { EventFilter } from "../src/client/chats/event-filter.js";
-import { toFirstId } from "../src/client/message.js";
 
-const START_S = 1_800_000_000;
-const MAY_BE_OLD = { afterSeq: 2, mayBeOld: { beforeMs: START_S * 1000, lastSeq: 5 } };
-const at = (messageSeq, timestamp) => ({ messageSeq, timestamp, messageId: String(BigInt(toFirstId(timestamp))) });
-const before = (seq) => at(seq, START_S - 10);
-const after = (seq) => at(seq, START_S + 10);
+const START_ID = 100;
+const before = (messageSeq) => ({ messageSeq, messageId: `${START_ID}` });
+const after = (messageSeq, later = 1) => ({ messageSeq, messageId: `${START_ID + later}` });
 
-function create({ position, mark, pushedSeq = Infinity } = {}) {
-  const store = { position, checkpoint: { mark }, limitToUnpushed: (seq) => Math.min(seq, pushedSeq - 1) };
-  const filter = new EventFilter(store);
-  const admit = (...messages) => messages.filter((each) => filter.admit(each, false)).map((each) => each.messageSeq);
+function create({ position, mark } = {}) {
+  const store = { position, checkpoint: { mark } };
+  const filter = new EventFilter(store, (id) => Number(id) <= START_ID);
+  const admit = (...messages) => messages.filter((each) => filter.admit(each)).map((each) => each.messageSeq);
   return { store, filter, admit };
 }
 
-test("after a start from the storage, only the first last seq ends the old messages", () => {
+test("a chat has no resumption until its first new message, after which none is old", () => {
   const { filter, admit } = create({ position: 2 });
-  filter.onLastSeq(9);
-  filter.onRestored();
-  filter.onLastSeq(4);
-  filter.onLastSeq(6);
-  assert.deepEqual(admit(after(3), after(4), before(5), before(6)), [5, 6]);
-});
-
-test("a stored position ends with a sync or a new message, but not with an own one", () => {
-  for (const end of [(filter) => filter.onSynced(), (filter) => filter.admit(after(4), false)]) {
-    const { filter } = create({ position: 2 });
-    filter.onRestored();
-    assert.deepEqual([filter.admit(after(3), true), filter.hasStoredPosition], [true, true]);
-    end(filter);
-    assert.equal(filter.hasStoredPosition, false);
-  }
-});
-
-test("a pushed message is new in both ranges", () => {
-  for (const mark of [(filter) => filter.markOld(5), (filter) => filter.begin(MAY_BE_OLD)]) {
-    const { filter, admit } = create({ pushedSeq: 4 });
-    mark(filter);
-    assert.deepEqual(admit(before(3), before(4)), [4]);
-  }
-});
-
-test("a chat that may be old has no resumption until its first new message, after which none is old", () => {
-  const { store, filter, admit } = create();
-  store.position = filter.begin(MAY_BE_OLD);
   assert.deepEqual([admit(before(3)), filter.isUnsure, filter.resumption], [[], true, undefined]);
   assert.deepEqual(admit(after(4), before(5)), [4, 5]);
   assert.deepEqual(filter.resumption, { position: 2, maxId: undefined });
 });
 
-test("a chat that has a position takes an unsure range only if that position is a stored one", () => {
-  const { filter } = create({ position: 2 });
-  filter.begin(MAY_BE_OLD);
-  assert.equal(filter.isUnsure, false);
-  filter.onRestored();
-  filter.begin(MAY_BE_OLD);
-  assert.equal(filter.isUnsure, true);
+test("a message after the lowest known end of the old ones is new, whatever its id is", () => {
+  const { filter, admit } = create({ position: 2 });
+  filter.markNewAfter(4);
+  filter.markNewAfter(6);
+  assert.deepEqual(admit(before(4), before(5)), [5]);
+});
+
+test("all messages after a saved position are new, unless the server was installed anew", () => {
+  const { filter, admit } = create({ position: 2 });
+  filter.onResumed();
+  assert.deepEqual(admit(before(3)), [3]);
   filter.onNewInstallation();
-  assert.equal(filter.isUnsure, false);
+  assert.deepEqual(admit(before(1), after(2)), [2]);
+});
+
+test("the absences of several answers add up, and end with a loss", () => {
+  const { filter, admit } = create({ position: 1 });
+  filter.addAbsences([[2, 4]]);
+  filter.addAbsences([
+    [3, 3],
+    [6, 6],
+  ]);
+  assert.deepEqual(admit(...[2, 3, 4, 5, 6, 7].map((seq) => after(seq))), [5, 7]);
+  filter.onLoss(1);
+  assert.deepEqual(admit(after(2)), [2]);
 });
 
 test("after a loss, ids tell the new messages from the delivered ones, also through a second loss", () => {
-  const maxId = toFirstId(START_S);
+  const maxId = START_ID + 10;
   const { store, filter, admit } = create({ position: 5, mark: { seq: 5, maxId } });
-  filter.markOld(5);
+  admit(after(5, 10));
   filter.onLoss(4);
   Object.assign(store, { position: 1, checkpoint: { mark: { seq: 1, maxId: 1 } } });
   filter.onLoss(4);
   assert.deepEqual(filter.resumption, { position: 4, maxId });
-  assert.deepEqual(admit(before(2), after(3), after(4)), [3, 4]);
+  assert.deepEqual(admit(after(2, 10), after(3, 11), after(4, 12)), [3, 4]);
 });
 
-test("a loss from before the start leaves the messages old that exist now", () => {
-  const { filter, admit } = create({ position: 5, mark: { seq: 5, maxId: toFirstId(START_S), isStored: true } });
-  filter.markOld(7);
-  filter.onLoss(4);
-  assert.deepEqual(admit(after(4), after(5)), [5]);
+test("a loss from before the start leaves the messages old that were sent before the start", () => {
+  const { filter, admit } = create({ position: 5, mark: { seq: 5, maxId: 1 } });
+  filter.markNewAfter(5);
+  filter.onLoss(5);
+  assert.deepEqual(admit(before(4), after(5)), [5]);
 });

@@ -163,7 +163,7 @@ chatTest("a start through a back end with another installation's copy delivers n
   assert.deepEqual([heard, textsOf(chat)], [[], ["1"]]);
 });
 
-chatTest("a sync by id during which a login finds a new installation delivers nothing old", async (world, team) => {
+chatTest("a listener with another installation's copy gets no event twice through a back end", async (world, team) => {
   const session = { url: "ws://test", uid: "ann", calls: ["sync"] };
   const backend = async (name, body) => {
     const answer = name === "session" ? session : world.answer(name, body);
@@ -172,7 +172,7 @@ chatTest("a sync by id during which a login finds a new installation delivers no
   team.fill(2);
   await world.reload({ backend });
   world.installation = "second";
-  // The socket stays closed until the sync by id is on its way.
+  // The socket stays closed while the back end answers.
   world.isOffline = true;
   let socket;
   class WebSocket extends world.socketClass {
@@ -181,13 +181,12 @@ chatTest("a sync by id during which a login finds a new installation delivers no
       socket = this;
     }
   }
-  const { chat, heard } = await world.reload({ backend, WebSocket, listens: true });
+  const { client, heard } = await world.reload({ backend, WebSocket, listens: true });
   team.store("before the login");
-  const release = world.hold("sync");
-  void chat.syncEntry();
-  await world.pass(0);
+  await client.refresh();
   socket.onopen({});
-  await world.pass(0);
-  await release();
-  assert.equal(heard.includes("1"), false);
+  await world.pass();
+  team.post("after the login");
+  await world.pass();
+  assert.deepEqual(heard, ["after the login"]);
 });

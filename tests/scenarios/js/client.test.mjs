@@ -580,6 +580,56 @@ describe("the client", { concurrency: 4 }, () => {
     assert.deepEqual(await restart({}), []);
   });
 
+  scenario("a listener gets exactly the messages of its memberships", WAYS, async ({ ann, ben, team, logIn }) => {
+    const client = await logIn(ann);
+    const [received, errors] = [[], []];
+    client.on("message", ({ text }) => received.push(text));
+    const change = (method) => api[method]({ ...team, subscribers: [ann] });
+    await change("channelSubscriberRemove");
+    await post(team, ben, "absent");
+    await change("channelSubscriberAdd");
+    await post(team, ben, "back");
+    await until(() => received.length > 0);
+    await whileCut(client, async () => {
+      await post(team, ben, "first");
+      await change("channelSubscriberRemove");
+      await post(team, ben, "absent");
+      await change("channelSubscriberAdd");
+      await post(team, ben, "second");
+      await post(team, ben, "goodbye");
+      await change("channelSubscriberRemove");
+      await post(team, ben, "too late");
+    });
+    await until(() => received.includes("goodbye"));
+    client.on("error", (error) => errors.push(error));
+    assert.ok(await client.refresh());
+    assert.deepEqual([received, errors], [["back", "first", "second", "goodbye"], []]);
+    assert.deepEqual([ids(client), client.unread], [[], 0]);
+  });
+
+  scenario("a program that resumes gets chats outside its list", WAYS, async ({ ann, ben, team, create, logIn }) => {
+    const first = await logIn(ann);
+    const { positions } = first;
+    first.stop();
+    const visited = { ...team, channel_id: `visited-${ann}` };
+    const room = { channel_id: `room-${ann}`, channel_type: 9 };
+    await api.channelBlacklistAdd({ ...team, uids: [ann] });
+    for (const chat of [visited, room]) {
+      await api.channel({ ...chat, subscribers: [ann, ben] });
+    }
+    const due = [];
+    for (const chat of [team, visited, room, team, visited, room]) {
+      due.push(`${chat.channel_id} ${due.length}`);
+      await post(chat, ben, due.at(-1));
+    }
+    await api.channelSubscriberRemove({ ...visited, subscribers: [ann] });
+    const client = await create(ann, { positions });
+    const received = [];
+    client.on("message", ({ text }) => received.push(text));
+    await untilSynced(client, () => client.start());
+    assert.deepEqual([received.sort(), ids(client), client.unread], [due.sort(), [], 0]);
+  });
+
   scenario("a bot repeats no chat that is older than its positions", WAYS, async ({ ann, ben, create }) => {
     await post(person(ann), ben, "old");
     await post(person(ben), ann, "the answer");

@@ -34,7 +34,7 @@ export declare class WukongClient extends Target {
     loadMoreChats(): Promise<void>;
     /** The unread messages of all chats that are not muted, also of those that are not in `chats`. */
     get unread(): number;
-    /** The seq of the last delivered message of each chat. It is JSON, for the option `positions` of the next client. */
+    /** JSON for the option `positions` of the next client: each chat's last delivered seq, and keys that begin with "0:". */
     get positions(): Record<string, number>;
     /** Calls the listener now and after every change of a chat, a profile, `state` or `canSendFiles`. Returns a function that ends this. */
     readonly subscribe: (listener: (chats: readonly Chat[]) => void) => (() => void);

@@ -128,3 +128,8 @@ export function toError(thrown: unknown): Error {
 export function needsUpgrade(error: Error): boolean {
   return error.message.includes("cluster upgrade");
 }
+
+/** @internal Whether a call was refused because the user is no member of the chat. */
+export function isNotAccessible(error: unknown): boolean {
+  return hasStatus(error, 403) && error.code === "channel_not_accessible";
+}

@@ -125,14 +125,18 @@ export function createMessage(fields: MessageFields): Message {
  * The acknowledgement has no time, and a repeated one may come hours later. Other devices show the server's time.
  */
 export function withStoredTime(message: Message): Message {
-  const timestamp = Math.floor((Number(message.messageId) / IDS_PER_MS + ID_BASE_MS) / 1000);
+  const timestamp = readIdSecond(message.messageId);
   return timestamp < message.timestamp + AHEAD_LIMIT_S ? { ...message, timestamp } : message;
 }
 
-/** @internal Returns when the server stored a message. Its id gives the milliseconds within the second of its timestamp. */
-export function readStoredMs({ messageId, timestamp }: MessageFields): number {
-  const idMs = Number(messageId) / IDS_PER_MS + ID_BASE_MS;
-  return Math.min(Math.max(idMs, timestamp * 1000), timestamp * 1000 + 999);
+/** @internal Returns the unix second in which the server assigned a message id. */
+export function readIdSecond(messageId: string): number {
+  return Math.floor((Number(messageId) / IDS_PER_MS + ID_BASE_MS) / 1000);
+}
+
+/** @internal Compares two message ids exactly. As numbers they would lack their last digits. */
+export function isLaterId(id: string, other: string): boolean {
+  return id.length === other.length ? id > other : id.length > other.length;
 }
 
 /** @internal Returns the lowest id that a message of this unix second can have. */

@@ -15,6 +15,8 @@ const HIDDEN_LIMIT_COUNT = 1_000;
 export class ChatEntry {
   /** Undefined while the chat is not in the user's list. */
   server: Entry | undefined;
+  /** Instead of `server`: the entry of a chat that has messages for the user, but is not in their list. */
+  unlisted: Entry | undefined;
   /** The last message of the entry if the server has cut it short. The store has only whole messages. */
   preview: Message | undefined;
   /** Also set for an entry that the back end hides. Empty if the next sync must replace or drop the entry. */
@@ -30,6 +32,11 @@ export class ChatEntry {
   constructor(store: MessageStore, changes: OwnChanges) {
     this.#store = store;
     this.#changes = changes;
+  }
+
+  /** The user is a former member, who can only fetch the last messages that were sent to them. */
+  get hasLeft(): boolean {
+    return this.unlisted !== undefined && isLeft(this.unlisted);
   }
 
   /** The entry with the user's changes. */
@@ -67,7 +74,7 @@ export class ChatEntry {
   }
 
   clear(): void {
-    this.server = undefined;
+    this.server = this.unlisted = undefined;
     this.preview = undefined;
     this.tag = undefined;
     this.forgetLaterEvents();
@@ -79,4 +86,9 @@ export class ChatEntry {
     this.#ownSeq = 0;
     this.#hiddenSeqs = [];
   }
+}
+
+/** Only the entry of a chat that the user has left has no cursor. */
+export function isLeft({ unlisted, cursor }: Entry): boolean {
+  return Boolean(unlisted) && !cursor;
 }

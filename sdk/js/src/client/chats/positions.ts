@@ -4,16 +4,22 @@
  * A chat's key is its type and id. No channel has the type 0, so keys that begin with "0:" hold everything else. All
  * values have at most 31 bits, so that they fit wherever a program stores seqs.
  */
-import { IDS_PER_MS } from "../message.js";
+import { IDS_PER_MS, toFirstId } from "../message.js";
 import type { Mark } from "./checkpoint.js";
 
-/** The key of `DeliveryStart.firstSince`. */
-export const SINCE_KEY = "0:since";
+/** The digits of `DeliveryStart.id`, in three groups. */
+const START_KEYS = ["0:start:1", "0:start:2", "0:start:3"];
+const GROUP_DIGITS_COUNT = 7;
+/** The start as version 0.16 has saved it, in unix seconds. */
+const SINCE_KEY = "0:since";
 export const INSTALLATION_KEY = "0:installation";
 /** Before a chat's key: the position as the client has returned it, which shows whether the program has changed it. */
 const SEQ_PREFIX = "0:seq:";
 /** Before a chat's key: the highest id up to that position, rounded up to a second. */
 const TIME_PREFIX = "0:time:";
+/** Before a chat's key: how far that id was rounded up, in units of 4. */
+const EXCESS_PREFIX = "0:excess:";
+const EXCESS_UNIT = 4;
 const IDS_PER_S = 1000 * IDS_PER_MS;
 
 type Positions = Readonly<Record<string, number>>;
@@ -38,25 +44,45 @@ export function toResumption(position: number, mark: Mark | undefined): Resumpti
 }
 
 /** Returns the keys and values of one chat. */
-export function writePosition(key: string, { position, maxId }: Resumption, hasIds: boolean): [string, number][] {
-  const pairs: [string, number][] = [[key, position]];
-  if (hasIds && maxId && position > 0) {
-    pairs.push([SEQ_PREFIX + key, position], [TIME_PREFIX + key, Math.ceil(maxId / IDS_PER_S)]);
+export function writePosition(key: string, { position, maxId }: Resumption): [string, number][] {
+  if (!maxId || position === 0) {
+    return [[key, position]];
   }
-  return pairs;
+  const time = Math.ceil(maxId / IDS_PER_S);
+  return [
+    [key, position],
+    [SEQ_PREFIX + key, position],
+    [TIME_PREFIX + key, time],
+    [EXCESS_PREFIX + key, Math.floor((time * IDS_PER_S - maxId) / EXCESS_UNIT)],
+  ];
 }
 
 export function readPositions(positions: Positions): SavedPosition[] {
   const ofChats = Object.entries(positions).filter(([key]) => !key.startsWith("0:"));
   return ofChats.map(([key, position]) => {
-    const { [SEQ_PREFIX + key]: seq = 0, [TIME_PREFIX + key]: time } = positions;
+    const { [SEQ_PREFIX + key]: seq = 0, [TIME_PREFIX + key]: time, [EXCESS_PREFIX + key]: excess = 0 } = positions;
     return {
       id: key.slice(key.indexOf(":") + 1),
       type: Number.parseInt(key, 10),
       position,
       // A raised position covers messages with higher ids, which would look like new ones.
-      maxId: time && position <= seq ? time * IDS_PER_S : undefined,
+      maxId: time && position <= seq ? time * IDS_PER_S - excess * EXCESS_UNIT : undefined,
       isUnchanged: position === seq,
     };
   });
+}
+
+export function writeStart(id: string): [string, number][] {
+  const digits = id.padStart(START_KEYS.length * GROUP_DIGITS_COUNT, "0");
+  const readGroup = (index: number) => digits.slice(index * GROUP_DIGITS_COUNT, (index + 1) * GROUP_DIGITS_COUNT);
+  return START_KEYS.map((key, index) => [key, Number(readGroup(index))]);
+}
+
+export function readStart(positions: Positions): string | undefined {
+  if (START_KEYS.every((key) => key in positions)) {
+    const groups = START_KEYS.map((key) => `${positions[key]}`.padStart(GROUP_DIGITS_COUNT, "0"));
+    return groups.join("").replace(/^0+(?=.)/, "");
+  }
+  const since = positions[SINCE_KEY];
+  return since ? Math.max(toFirstId(since), 0).toFixed() : undefined;
 }

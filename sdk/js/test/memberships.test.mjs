@@ -1,0 +1,147 @@
+/** The event "message" for a user who leaves and joins, and in the chats outside their list. */
+import assert from "node:assert/strict";
+import { chatTest, failWith, idsOf, quoteOf, textsOf } from "./chat-world.mjs";
+
+const refuse = () => Promise.reject({ code: 403, message: "no member", data: { code: "channel_not_accessible" } });
+
+function missAbsence(group, count = 2) {
+  group.leave();
+  const rows = Array.from({ length: count }, () => group.store("absent"));
+  group.rejoin();
+  return rows;
+}
+
+for (const isOpen of [false, true]) {
+  const state = isOpen ? "an open" : "a closed";
+
+  chatTest(`${state} chat shows the messages of an absence, but has no event for them`, async (world, team) => {
+    const { chat, heard } = await world.start({ listens: true, isOpen });
+    await world.whileDisconnected(() => {
+      team.store("first");
+      missAbsence(team);
+      team.store("second");
+      missAbsence(team, 1);
+      team.state.read_seq = 5;
+    });
+    assert.deepEqual(textsOf(chat), ["first", "absent", "absent", "second", "absent"]);
+    world.silently(() => missAbsence(team));
+    team.post("pushed");
+    await world.pass();
+    assert.deepEqual(heard, ["first", "second", "pushed"]);
+  });
+
+  chatTest(`${state} chat skips a long absence`, async (world, team) => {
+    const { chat, heard } = await world.start({ listens: true, isOpen });
+    const calls = await world.callsOf(() =>
+      world.whileDisconnected(() => [missAbsence(team, 900), team.store("back")]),
+    );
+    assert.deepEqual([heard, textsOf(chat).slice(-2)], [["back"], ["absent", "back"]]);
+    assert.ok(calls.filter((name) => name === "history").length <= 4, `${calls}`);
+  });
+
+  chatTest(`${state} chat that the user has left delivers its last messages, and keeps none`, async (world, team) => {
+    team.fill(1);
+    const { client, chat, heard } = await world.reload({ listens: true, isOpen });
+    const shown = [];
+    client.subscribe(() => shown.push(...textsOf(chat)));
+    await world.whileDisconnected(() => {
+      const row = team.store("secret one");
+      missAbsence(team);
+      team.store(quoteOf(row));
+      team.store("secret goodbye");
+      team.leave();
+      team.store("too late");
+    });
+    assert.deepEqual([heard, idsOf(client), client.unread], [["secret one", "reply", "secret goodbye"], [], 0]);
+    assert.doesNotMatch(`${shown}${textsOf(chat)}${world.storedText}`, /secret/);
+    assert.deepEqual(new Set(world.errors.splice(0)), new Set(isOpen ? ["no member"] : []));
+  });
+}
+
+chatTest("an edited or pinned message of an absence causes no event", async (world, team) => {
+  team.fill(1);
+  const { chat, heard } = await world.start({ listens: true, isOpen: true });
+  const rows = [];
+  world.silently(() => rows.push(...missAbsence(team)));
+  team.edit(rows[0], "edited");
+  team.pin(rows[1]);
+  await world.pass();
+  assert.deepEqual([heard, textsOf(chat)], [[], ["1", "edited", "absent"]]);
+});
+
+chatTest("a chat that returns delivers nothing from before the start", async (world, team) => {
+  team.fill(3);
+  team.isListed = false;
+  const { heard } = await world.start({ listens: true });
+  await world.whileDisconnected(() => {
+    team.isListed = true;
+    team.fill(2);
+  });
+  assert.deepEqual(heard, ["4", "5"]);
+});
+
+chatTest("a removal during the catch-up loses no message", async (world, team) => {
+  const { heard } = await world.start({ listens: true });
+  world.answers.sync = (page) => {
+    world.answers = {};
+    world.silently(() => team.leave());
+    return page;
+  };
+  await world.whileDisconnected(() => team.fill(3));
+  assert.deepEqual(heard, ["1", "2", "3"]);
+});
+
+chatTest("a left chat delivers once, also across a resumption, and then costs no call", async (world) => {
+  const { positions } = (await world.start({ listens: true })).client;
+  await world.stop();
+  world.group("visited").fill(250);
+  world.group("visited").leave();
+  const { client, heard } = await world.start({ listens: true, positions });
+  const calls = await world.callsOf(() => world.whileDisconnected());
+  assert.deepEqual([heard.length, heard.at(-1), calls.sort()], [250, "250", ["blocked", "sync"]]);
+  assert.deepEqual((await world.start({ listens: true, positions: client.positions })).heard, []);
+  assert.deepEqual((await world.start({ listens: true, start: "unread" })).heard, []);
+});
+
+for (const [title, answer] of [
+  ["the server", refuse],
+  ["a back end", failWith(403)],
+]) {
+  chatTest(`a left chat ends quietly if ${title} refuses its messages`, async (world, team) => {
+    const { heard } = await world.start({ listens: true });
+    world.answers.history = answer;
+    await world.whileDisconnected(() => [team.fill(3), team.leave()]);
+    assert.deepEqual([heard, await world.callsOf(() => world.pass(60_000))], [["3"], []]);
+  });
+}
+
+for (const [title, type] of [
+  ["a chat that the denylist hides", 2],
+  ["a live room without a push", 9],
+]) {
+  chatTest(`${title} catches up outside the list`, async (world, team) => {
+    Object.assign(team, { isUnlisted: true }).fields.channel_type = type;
+    team.fill(2);
+    const { client, heard } = await world.reload({ listens: true });
+    await world.whileDisconnected(() => [team.store("secret"), team.store("secret too")]);
+    assert.deepEqual([heard, idsOf(client), client.unread], [["secret", "secret too"], [], 0]);
+    assert.doesNotMatch(world.storedText, /secret/);
+    assert.deepEqual((await world.callsOf(() => world.whileDisconnected())).sort(), ["blocked", "sync"]);
+  });
+}
+
+chatTest("a live room's first push waits for the messages that it has missed", async (world, team) => {
+  Object.assign(team, { isUnlisted: true }).fields.channel_type = 9;
+  const { heard } = await world.start({ listens: true });
+  const release = world.hold("sync");
+  await world.whileDisconnected(() => team.store("missed"));
+  team.post("live");
+  await release();
+  assert.deepEqual(heard, ["missed", "live"]);
+});
+
+chatTest("a client without a listener asks for nothing outside its list", async (world, team) => {
+  await world.start();
+  const calls = await world.callsOf(() => world.whileDisconnected(() => [team.fill(3), team.leave()]));
+  assert.deepEqual([calls.sort(), world.calls.some((body) => body.unlisted)], [["blocked", "sync"], false]);
+});
