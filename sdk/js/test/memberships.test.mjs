@@ -130,6 +130,14 @@ for (const [title, type] of [
   });
 }
 
+chatTest("a push does not list a chat that the denylist hides", async (world, team) => {
+  Object.assign(team, { isUnlisted: true }).fill(1);
+  const { client, heard } = await world.start({ listens: true });
+  team.post("pushed");
+  await world.pass(0);
+  assert.deepEqual([heard, idsOf(client)], [["pushed"], []]);
+});
+
 chatTest("a live room's first push waits for the messages that it has missed", async (world, team) => {
   Object.assign(team, { isUnlisted: true }).fields.channel_type = 9;
   const { heard } = await world.start({ listens: true });
