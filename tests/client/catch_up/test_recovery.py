@@ -242,7 +242,7 @@ async def test_a_recovery_ends_without_an_error_if_a_restore_resets_its_channel(
     async with asyncio.TaskGroup() as tasks:
         recovery.attach(tasks)
         buffer.start(("g", GROUP, False), 0)
-        recovery.fetch_later(("g", GROUP, False), 2)
+        recovery.fetch_later(("g", GROUP, False), 2, 0)
         buffer.forget_channels()
     assert server.pulls == []
 

@@ -16,6 +16,7 @@ from tests.support.cluster import running_cluster
 from tests.support.server import FixedPorts
 from tests.support.waiting import until
 from wukong.client import AdminClient, ChannelType, HttpSyncProvider, State, connect, sign_token
+from wukong.client.catch_up.epoch import Epoch
 
 pytestmark = pytest.mark.slow
 
@@ -144,7 +145,7 @@ async def test_new_messages_arrive_after_a_disk_snapshot_and_a_restore_then_rais
             await program.expect(lost)
             await program.leave()
         assert WARNING not in caplog.text
-        epoch = programs[1].client.epoch
+        epoch = Epoch.parse(programs[1].client.epoch)
 
         await restart_with(node, tmp_path / "snapshot")
         early = await write(admin, "early", early_counts)
@@ -153,20 +154,20 @@ async def test_new_messages_arrive_after_a_disk_snapshot_and_a_restore_then_rais
         live = await write(admin, "live", dict.fromkeys(early_counts, 2))
         for program in programs:
             fetched = {} if program.uid == "plain" else early
-            if "resumes" in program.uid:
-                # Saved positions have no ids, so they reveal only a shorter chat.
+            if program.uid == "http-resumes":
+                # Without an epoch, saved positions have no ids and reveal only a shorter chat.
                 fetched = early | {"equal": [], "longer": early["longer"][3:]}
             await program.expect({chat: fetched.get(chat, []) + live[chat] for chat in live})
             await program.leave()
-        assert WARNING in caplog.text and programs[1].client.epoch == epoch
+        assert WARNING in caplog.text and Epoch.parse(programs[1].client.epoch) == epoch
 
         await wukong("backup", tmp_path / "backups", "--api", node.http_url, "--token", TOKEN)
         await wukong("restore", tmp_path / "backups", "--data-dir", tmp_path / "restored")
         await restart_with(node, tmp_path / "restored")
         await asyncio.gather(*(program.come_back() for program in programs))
-        assert programs[1].client.epoch != epoch
+        assert Epoch.parse(programs[1].client.epoch) != epoch
         last = await write(admin, "last", dict.fromkeys(early_counts, 1))
-        for program in programs[:3]:
+        for program in programs[:4]:
             await program.expect(last)
 
 

@@ -1,7 +1,7 @@
 """Fetches missed messages, commands and changes with the user's own calls, and edits and recalls messages."""
 
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
@@ -9,6 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from wukong.client.admin_edits import CONFLICTS_LIMIT_COUNT
+from wukong.client.catch_up.bisection import find_first_newer
 from wukong.client.chat_names import history_id
 from wukong.client.connection.calls import Caller
 from wukong.client.errors import ApiRefused, ApiUnavailable, SyncRefused
@@ -61,23 +62,6 @@ class CallProvider:
         rows = [replace(row.to_message(), channel_id=channel_id, synced=True) for row in page.messages]
         return PartOfPage(rows) if rows and page.more else rows
 
-    async def find_first(
-        self, channel_id: str, channel_type: int, seqs: range, is_late: Callable[[Message], bool]
-    ) -> Message | None:
-        """Bisect a part of the history for its first message that `is_late`, which must hold for all after it too."""
-        # Often all messages are late, so the first one is read first.
-        found, low, high, seq = None, seqs.start, seqs.stop, seqs.start
-        while low < high:
-            rows = (await self._history(channel_id, channel_type, above=seq - 1, limit=1)).messages
-            if not rows or rows[0].message_seq >= high:
-                high = seq
-            elif is_late(rows[0]):
-                found, high = rows[0], seq
-            else:
-                low = rows[0].message_seq + 1
-            seq = (low + high) // 2
-        return found
-
     async def commands(self, limit: int) -> Sequence[Message]:
         with _final_refusals():
             rows = self._next_commands or await self._caller.call(list[MessageRow], "commands", {})
@@ -126,9 +110,12 @@ class CallProvider:
                     raise
 
     async def _find_older(self, channel_id: str, channel_type: int, message_id: int, later: Message) -> Message | None:
-        """Bisect the history before `later`: no call reads a message by its id, but ids rise within a chat."""
-        older = range(1, later.message_seq)
-        return await self.find_first(channel_id, channel_type, older, lambda each: each.message_id >= message_id)
+        """Search the history before `later` for a message."""
+
+        async def pull(after_seq: int, limit: int) -> Sequence[Message]:
+            return (await self._history(channel_id, channel_type, above=after_seq, limit=limit)).messages
+
+        return await find_first_newer(pull, range(1, later.message_seq), message_id - 1)
 
     async def recall(self, channel_id: str, channel_type: int, message_id: int) -> Changed:
         body = _chat_body(channel_id, channel_type, message_id=str(message_id))

@@ -102,8 +102,6 @@ class JsonProtocol:
         # The beginning of a frame that arrives in parts.
         self._parts = bytearray()
         self.logged_in = False
-        # The server's clock minus this machine's.
-        self.time_diff_ms = 0
         # Empty if the login has named none.
         self.installation_id = ""
 
@@ -186,7 +184,7 @@ class JsonProtocol:
             return Sendack(0, result.message_id, int(number), result.message_seq, result.reason_code)
         if kind == _LOGIN:
             result = _Result(error.code) if error else _decode_result(frame.result)
-            self.logged_in, self.time_diff_ms = result.reason_code == ReasonCode.SUCCESS, result.time_diff
+            self.logged_in = result.reason_code == ReasonCode.SUCCESS
             self.installation_id = result.installation
             return Connack(result.reason_code, result.time_diff)
         return Pong() if kind == _PING else None
