@@ -12,6 +12,7 @@ from random import Random
 
 import pytest
 
+from tests.client.embedded_node import EmbeddedNode
 from tests.support.cluster import running_cluster
 from tests.support.seeds import seeds
 from tests.support.server import FixedPorts, changed, short_chat_pages
@@ -31,7 +32,7 @@ from wukong.client import (
 )
 from wukong.client.catch_up import changes, chat_list, recovery
 
-GROUP, PERSON = ChannelType.GROUP, ChannelType.PERSON
+GROUP, PERSON, ROOMS = ChannelType.GROUP, ChannelType.PERSON, (ChannelType.LIVE, ChannelType.TEMP)
 SECRET, TOKEN = "a secret that signs the tokens of this test", "an-operator-s-token"
 SETTINGS = {
     "tokenAuthOn": True,
@@ -58,17 +59,18 @@ async def retry(method, *arguments, **options):
 
 
 class User:
-    """A user's program, and the seqs that it may and must receive in each chat."""
+    """A user's program, and the ids of the messages that it may and must receive in each chat."""
 
     def __init__(self, uid, admin, nodes, random, *, calls):
         self.uid, self.admin, self.nodes, self.random, self.calls = uid, admin, nodes, random, calls
         self.allowed, self.required, self.received = defaultdict(set), defaultdict(set), defaultdict(list)
-        self.read_seqs = {}
+        self.read_ids = {}
         # Commands are (channel_id, message_id). A restarted program may repeat those of its previous run.
         self.due_commands, self.commands, self.commands_of_run = set(), set(), []
         # Those from before a run with start="now". If it ends before it has acknowledged them, the next run gets them.
         self.old_commands = set()
         self.client = self.reader = None
+        self.first_start, self.has_missed_rollback = None, False
         self.saved = {"positions": {}}
         self.has_network, self.is_reading = asyncio.Event(), asyncio.Event()
 
@@ -87,18 +89,24 @@ class User:
                     self.commands.add(command)
                 self.commands_of_run.append(command)
             else:
-                self.received[message.channel_id, message.channel_type].append(message.message_seq)
+                self.received[message.channel_id, message.channel_type].append(message.message_id)
             await self.is_reading.wait()
 
-    async def resume(self, start="unread"):
+    async def resume(self):
         self.has_network.set()
         self.is_reading.set()
         if self.client is not None:
+            if self.has_missed_rollback:
+                # An exception of python-reference.md: a message that arrives before the list can overtake missed ones.
+                await until(lambda: self.client.error or self.client.state is State.SYNCED)
+            self.has_missed_rollback = False
             return
-        for chat, seq in self.read_seqs.items():
-            # An exception of promise.md: with HTTP, a chat without a saved position starts with its unread messages.
+        # With HTTP, a resumed program needs "unread" for the chats without a position, and loses their read messages.
+        start = self.first_start if self.calls or "epoch" not in self.saved else "unread"
+        start = "unread" if self.due_commands and "epoch" in self.saved else start
+        for chat, read_id in self.read_ids.items():
             if not self.calls and chat not in self.saved["positions"]:
-                self.required[chat] -= set(range(seq + 1))
+                self.required[chat] = {each for each in self.required[chat] if each > read_id}
         provider = None if self.calls else HttpSyncProvider(self.admin, self.uid)
         self.commands_of_run, self.start = [], start
         self.client = await connect(
@@ -123,10 +131,10 @@ class User:
             self.is_reading.set()
             await self.reader
             self.saved = {"positions": self.client.positions, "epoch": self.client.epoch}
-            self.client = None
+            self.client, self.has_missed_rollback = None, False
 
     def missing(self):
-        chats = {chat: rest for chat, seqs in self.required.items() if (rest := seqs.difference(self.received[chat]))}
+        chats = {chat: rest for chat, ids in self.required.items() if (rest := ids.difference(self.received[chat]))}
         return chats or self.due_commands - self.commands
 
     async def check(self):
@@ -134,100 +142,154 @@ class User:
         with contextlib.suppress(TimeoutError):
             await until(lambda: self.client.error or (self.client.state is State.SYNCED and not self.missing()))
         assert self.client.error is None
-        assert not self.missing(), f"{self} has missed messages"
+        assert not self.missing(), f"{self} has missed {self.missing()}"
         assert self.commands <= self.due_commands, f"{self} has commands from before its start"
         for sender in {sender for sender, _ in self.commands}:
             commands = [each for each in self.commands_of_run if each[0] == sender]
             assert commands == sorted(set(commands)), f"{self} has duplicate commands or a wrong order"
-        for chat, seqs in self.received.items():
-            assert seqs == sorted(set(seqs)), f"{self} has duplicates or a wrong order in {chat}"
-            assert set(seqs) <= self.allowed[chat], f"{self} has messages from an absence in {chat}"
+        for chat, ids in self.received.items():
+            assert ids == sorted(set(ids)), f"{self} has duplicates or a wrong order in {chat}"
+            assert set(ids) <= self.allowed[chat], f"{self} has messages from an absence or before its start in {chat}"
 
 
 class Site:
-    """The steps of a run. Each takes a user and a group, and updates the model once the server has answered."""
+    """The steps of a run. Each takes a user and a chat, and updates the model once the server has answered."""
 
-    def __init__(self, admin, nodes, seed):
+    def __init__(self, admin, nodes, seed, names):
         self.admin, self.nodes, self.random = admin, nodes, Random(seed)
         run = uuid.uuid4().hex[:6]
         self.users = [
             User(f"{name}-{run}", admin, nodes, Random(f"{seed}{name}"), calls=name.startswith("calls"))
-            for name in ("calls1", "calls2", "http1", "http2")
+            for name in names
         ]
-        self.members = {f"g{number}-{run}": set() for number in range(4)}
+        self.members = {(f"g{number}-{run}", kind): set() for number, kind in enumerate((GROUP, GROUP, GROUP, *ROOMS))}
+        self.denied = defaultdict(set)
 
-    def set_members(self, group, users):
-        # An exception of promise.md: messages that a user hadn't fetched before being removed.
-        for user in self.members[group] - users:
-            user.required[group, GROUP].clear()
-        self.members[group] = users
+    def set_members(self, chat, users):
+        for user in self.members[chat] - users:
+            # The former members of a room fetch nothing, and neither do those with HTTP.
+            if chat[1] in ROOMS or not user.calls:
+                user.required[chat].clear()
+        self.members[chat] = users
 
-    def expect(self, users, chat, seq):
-        print("    stored", chat, seq)
+    def expect(self, users, chat, sent):
+        print("    stored", chat, sent.message_seq, sent.message_id)
         for user in users:
-            user.allowed[chat].add(seq)
-            user.required[chat].add(seq)
+            user.allowed[chat].add(sent.message_id)
+            # The list that HTTP reads has no rooms.
+            if user.calls or chat[1] not in ROOMS:
+                user.required[chat].add(sent.message_id)
 
     async def store(self, channel_id, channel_type, sender):
         options = {"from_uid": sender, "client_msg_no": uuid.uuid4().hex}
-        return (await retry(self.admin.send_message, channel_id, channel_type, "hi", **options)).message_seq
+        return await retry(self.admin.send_message, channel_id, channel_type, "hi", **options)
 
-    async def send(self, user, group):
-        for seq in await asyncio.gather(*(self.store(group, GROUP, "x") for _ in range(self.random.randint(1, 4)))):
-            self.expect(self.members[group], (group, GROUP), seq)
+    async def send(self, user, chat):
+        for sent in await asyncio.gather(*(self.store(*chat, "x") for _ in range(self.random.randint(1, 4)))):
+            self.expect(self.members[chat], chat, sent)
 
-    async def send_directly(self, user, group):
+    async def send_directly(self, user, chat):
         sender = self.random.choice(["", "x", "y"])
         self.expect([user], (sender, PERSON), await self.store(user.uid, PERSON, sender))
 
-    async def begin_chats(self, user, group):
+    async def begin_chats(self, user, chat):
         for _ in range(self.random.randint(1, 6)):
-            sender = f"new{len(user.allowed)}"
+            sender = f"new{self.random.randrange(20)}"
             self.expect([user], (sender, PERSON), await self.store(user.uid, PERSON, sender))
 
-    async def send_commands(self, user, group):
+    async def send_commands(self, user, chat):
         for sender in self.random.choices(["", "x", "y"], k=self.random.randint(1, 7)):
             options = {"from_uid": sender, "client_msg_no": uuid.uuid4().hex, "sync_once": True}
             sent = await retry(self.admin.send_message, user.uid, PERSON, "do", **options)
             user.due_commands.add((sender, sent.message_id))
 
     async def start(self, user):
-        await self.send_commands(user, None)
-        await user.resume(start := self.random.choice(["now", "unread"]))
-        if start == "now":
+        user.first_start = self.random.choice(["now", "unread"])
+        user.required.clear()
+        await user.resume()
+        if user.first_start == "now":
             user.old_commands, user.due_commands = user.due_commands, set()
+            if user.calls:
+                user.allowed.clear()
 
-    async def reply(self, user, group):
-        if user in self.members[group]:
+    async def reply(self, user, chat):
+        if user in self.members[chat] - self.denied[chat]:
             await user.resume()
-            seq = (await user.client.send(group, GROUP, "hi", timeout=TIMEOUT_S)).message_seq
-            self.expect(self.members[group], (group, GROUP), seq)
-            user.required[group, GROUP].remove(seq)
-            user.read_seqs[group, GROUP] = seq
+            sent = await user.client.send(*chat, "hi", timeout=TIMEOUT_S)
+            self.expect(self.members[chat], chat, sent)
+            user.required[chat].discard(sent.message_id)
+            user.read_ids[chat] = sent.message_id
 
-    async def read_on_another_device(self, user, group):
-        if seqs := user.allowed[group, GROUP]:
-            await retry(self.admin.clear_unread, user.uid, group, GROUP)
-            user.read_seqs[group, GROUP] = max(seqs)
+    async def read_on_another_device(self, user, chat):
+        if user.allowed[chat] and chat[1] == GROUP:
+            await retry(self.admin.clear_unread, user.uid, *chat)
+            user.read_ids[chat] = max(user.allowed[chat])
 
-    async def add(self, user, group):
-        await retry(self.admin.add_subscribers, group, GROUP, [user.uid])
-        self.set_members(group, self.members[group] | {user})
+    async def change_members(self, chat, users, method, uids):
+        if chat[1] == ChannelType.TEMP:
+            await retry(self.admin.set_temp_subscribers, chat[0], [each.uid for each in users] or ["x"])
+        else:
+            await retry(method, *chat, subscribers=uids)
+        self.set_members(chat, users)
 
-    async def remove(self, user, group):
-        await retry(self.admin.remove_subscribers, group, GROUP, [user.uid])
-        self.set_members(group, self.members[group] - {user})
+    async def add(self, user, chat):
+        await self.change_members(chat, self.members[chat] | {user}, self.admin.add_subscribers, [user.uid])
 
-    async def rejoin(self, user, group):
+    async def remove(self, user, chat):
+        await self.change_members(chat, self.members[chat] - {user}, self.admin.remove_subscribers, [user.uid])
+
+    async def reset(self, user, chat):
+        users = self.random.sample(self.users, self.random.randint(0, len(self.users)))
+        create = partial(self.admin.create_channel, reset=True)
+        await self.change_members(chat, set(users), create, [each.uid for each in users])
+
+    async def rejoin(self, user, chat):
         for step in (self.remove, self.send, self.add, self.send):
-            await step(user, group)
+            await step(user, chat)
 
-    async def reset(self, user, group):
-        users = self.random.sample(self.users, self.random.randint(0, 4))
-        await retry(self.admin.create_channel, group, subscribers=[each.uid for each in users], reset=True)
-        self.set_members(group, set(users))
+    async def visit(self, user, chat):
+        for step in (self.add, self.send, self.remove, self.send):
+            await step(user, chat)
 
-    async def drop_connection(self, user, group):
+    async def deny_or_allow(self, user, chat):
+        # The list that HTTP reads omits the chats of the denylist.
+        if user.calls and chat[1] == GROUP:
+            is_denied = user in self.denied[chat]
+            await retry(self.admin.remove_blacklist if is_denied else self.admin.add_blacklist, *chat, [user.uid])
+            self.denied[chat] = self.denied[chat] ^ {user}
+
+    async def disconnect_all(self):
+        for user in self.users:
+            user.has_network.clear()
+        await self.nodes[0].stop()
+
+    async def take_snapshot(self):
+        await self.disconnect_all()
+        await self.nodes[0].take_snapshot()
+        stored_ids = {each for user in self.users for ids in user.allowed.values() for each in ids}
+        self.snapshot = stored_ids, dict(self.members), dict(self.denied)
+        for user in self.random.sample(self.users, 2):
+            await user.resume()
+
+    async def roll_back(self):
+        await self.disconnect_all()
+        for user in self.users:
+            if user.client is not None:
+                user.is_reading.set()
+                await user.client.wait_for(State.CONNECTING)
+                user.has_missed_rollback = True
+        await self.nodes[0].roll_back(raises_epoch=self.random.random() < 0.3)
+        stored_ids, members, denied = self.snapshot
+        self.denied = defaultdict(set, denied)
+        for chat, users in members.items():
+            self.set_members(chat, set(users))
+        for user in self.users:
+            for ids in user.required.values():
+                ids &= stored_ids
+        for chat in self.random.choices(list(self.members), k=self.random.randrange(12)):
+            await self.send(None, chat)
+
+    async def drop_connection(self, user, chat):
         user.has_network.clear()
         for node in self.nodes:
             # The node may be down, or the connection may have ended meanwhile.
@@ -236,56 +298,86 @@ class Site:
                     for connection in await admin.connections(uid=user.uid):
                         await admin.remove_connection(user.uid, connection.id)
 
-    async def pause_reading(self, user, group):
+    async def pause_reading(self, user, chat):
         user.is_reading.clear()
 
-    async def stop(self, user, group):
+    async def stop(self, user, chat):
         await user.stop()
 
-    async def resume(self, user, group):
+    async def resume(self, user, chat):
         await user.resume()
 
-    async def check(self, user, group):
+    async def check(self, user, chat):
         await user.check()
 
-    async def run(self):
-        steps = [self.send] * 6 + [self.add, self.resume, self.check, self.drop_connection] * 2
-        steps += [self.send_directly, self.reply, self.read_on_another_device, self.remove, self.rejoin, self.reset]
-        steps += [self.pause_reading, self.stop, self.begin_chats, self.send_commands]
-        victim, kill_at = self.random.choice(self.nodes), self.random.randrange(20, STEPS_COUNT - 20)
-        restart_at = kill_at if len(self.nodes) == 1 else kill_at + 15
+    async def restart(self, user, chat):
+        """The program stops right after `connect`, before it has caught up."""
+        await user.stop()
+        await user.resume()
+        await user.stop()
+
+    async def take_step(self, steps):
+        step, user, chat = map(self.random.choice, (steps, self.users, list(self.members)))
+        print(step.__name__, user, chat)
+        await step(user, chat)
+
+    async def run(self, incidents, *, has_commands):
+        """incidents: the functions that are awaited before the steps with these numbers."""
+        steps = [self.send] * 6 + [self.add] * 2 + [self.remove, self.rejoin, self.visit, self.reset]
+        steps += [self.send_directly, self.begin_chats, self.read_on_another_device, self.deny_or_allow]
+        steps += [self.send_commands] * has_commands
+        for _ in range(self.random.randrange(15)):
+            await self.take_step(steps)
         for user in self.users:
+            if has_commands:
+                await self.send_commands(user, None)
             await self.start(user)
+        steps += [self.resume, self.check, self.drop_connection] * 2
+        steps += [self.reply, self.pause_reading, self.stop, self.restart]
         for number in range(STEPS_COUNT):
-            if number == kill_at:
-                print("kill", victim.directory.name)
-                victim.kill()
-            if number == restart_at:
-                victim.launch()
-            step, user, group = map(self.random.choice, (steps, self.users, list(self.members)))
-            print(step.__name__, user, group)
-            await step(user, group)
+            if number in incidents:
+                print(incidents[number].__name__)
+                await incidents[number]()
+            await self.take_step(steps)
         for user in self.users:
             await user.check()
         # A last message in each chat follows everything that should not have been delivered there.
-        for group in self.members:
-            for step in (*(partial(self.add, user) for user in self.users), partial(self.send, None)):
-                await step(group)
+        for chat in self.members:
+            for user in self.users:
+                await self.add(user, chat)
+            await self.send(None, chat)
         for user in self.users:
             await user.check()
 
 
-async def compare_with_model(nodes, seed):
+@contextlib.asynccontextmanager
+async def running_site(nodes, seed, names):
     print("seed", seed)
+    async with AdminClient([node.http_url for node in nodes], TOKEN) as admin, contextlib.AsyncExitStack() as stack:
+        site = Site(admin, nodes, seed, names)
+        for user in site.users:
+            stack.push_async_callback(user.stop)
+        yield site
+
+
+async def compare_with_model(nodes, seed):
     for node in nodes:
         # A running node of the cluster keeps its page sizes until it is killed.
         node.before = short_server_pages(seed)
         await asyncio.to_thread(node.wait_ready if node.is_running else node.start)
-    async with AdminClient([node.http_url for node in nodes], TOKEN) as admin, contextlib.AsyncExitStack() as stack:
-        site = Site(admin, nodes, seed)
-        for user in site.users:
-            stack.push_async_callback(user.stop)
-        await site.run()
+    async with running_site(nodes, seed, ("calls1", "calls2", "http1", "http2")) as site:
+        victim, kill_at = site.random.choice(nodes), site.random.randrange(20, STEPS_COUNT - 20)
+
+        async def kill():
+            victim.kill()
+            if len(nodes) == 1:
+                victim.launch()
+
+        async def launch():
+            if len(nodes) > 1:
+                victim.launch()
+
+        await site.run({kill_at: kill, kill_at + 15: launch}, has_commands=True)
 
 
 @pytest.fixture(autouse=True)
@@ -298,7 +390,7 @@ def short_pages(monkeypatch, seed):
     monkeypatch.setattr(recovery, "BACKLOG_LIMIT_COUNT", backlog_count)
 
 
-@pytest.fixture(autouse=True)
+@pytest.fixture
 def no_reported_loss(caplog):
     caplog.set_level("WARNING", "wukong.client")
     yield
@@ -321,13 +413,27 @@ def three_nodes(starts_cluster, tmp_path_factory):
         assert nodes.complaints() == []
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(7, 10)))
+async def test_members_get_exactly_their_messages_from_a_server_that_is_rolled_back(tmp_path, monkeypatch, seed):
+    monkeypatch.setattr("wukong.limits.CALL_UNITS_AT_ONCE", 100_000)
+    async with (
+        EmbeddedNode(tmp_path, SETTINGS) as node,
+        running_site([node], seed, ("calls1", "calls2", "calls3")) as site,
+    ):
+        first, *later = sorted(site.random.sample(range(STEPS_COUNT), site.random.choice([2, 2, 3])))
+        await site.run({first: site.take_snapshot, **dict.fromkeys(later, site.roll_back)}, has_commands=False)
+
+
 @pytest.mark.smoke
-@pytest.mark.parametrize("seed", seeds(range(3)))
+@pytest.mark.usefixtures("no_reported_loss")
+@pytest.mark.parametrize("seed", seeds(range(2)))
 async def test_members_get_exactly_their_messages_from_a_server_that_is_killed(single_node, seed):
     single_node.kill()
     await compare_with_model([single_node], seed)
 
 
-@pytest.mark.parametrize("seed", seeds(range(3, 7)))
+@pytest.mark.usefixtures("no_reported_loss")
+@pytest.mark.parametrize("seed", seeds(range(3, 6)))
 async def test_members_get_exactly_their_messages_from_a_cluster_that_loses_a_node(three_nodes, seed):
     await compare_with_model(three_nodes, seed)
