@@ -14,7 +14,7 @@ class Limit(NamedTuple):
     sentence: str
 
 
-NO_PROVIDER = Limit("python.md", "Otherwise, the client skips these messages")
+NO_PROVIDER = Limit("python-reference.md", "Without a provider, the client skips the messages")
 NEVER_LISTED = Limit("channels.md", "Live and temporary channels are listed only for")
 LISTED_ONCE_READ = Limit("channels.md", "The chat is listed only after the user has marked it as read")
 OWN_ARE_READ = Limit("channels.md", "It also advances when your backend sends a message on the user's behalf.")
