@@ -1,11 +1,14 @@
 """A running or resumed program with default options gets exactly the messages of its user's memberships."""
 
+import asyncio
 import contextlib
 
 import pytest
 
 from tests.client.connection.test_calls import GROUP, SECRET, SETTINGS, scene_on
 from tests.client.embedded_node import EmbeddedNode
+from tests.support.released import released_program
+from tests.support.server import ServerProcess
 from tests.support.waiting import until
 from wukong.api.user_calls.lists import entries
 from wukong.client import ChannelType, ClientLimits, State, connect, sign_token
@@ -194,3 +197,23 @@ async def test_an_epoch_of_version_0_16_gets_new_chats_but_not_the_history_of_ro
     await scene.new_group("new")
     await scene.connect(positions={(scene.group, GROUP): 0}, epoch="0")
     assert await scene.texts(1) == ["new"]
+
+
+@pytest.mark.long
+async def test_a_node_of_version_0_16_lets_new_chats_and_known_rooms_catch_up(tmp_path):
+    node = ServerProcess(tmp_path, SETTINGS)
+    node.program = released_program("0.16")
+    try:
+        await asyncio.to_thread(node.start)
+        async with scene_on(node) as scene:
+            await scene.admin.create_channel("room", ChannelType.LIVE, subscribers=[scene.ben])
+            await scene.write("before the start")
+            await scene.connect()
+            await scene.admin.send_message("room", ChannelType.LIVE, "known")
+            await scene.take(1)
+            async with away(scene, resumes=True):
+                await scene.admin.send_message("room", ChannelType.LIVE, "room")
+                await scene.admin.clear_unread(scene.ben, await scene.new_group("new 1", "new 2"), GROUP)
+            assert sorted(await scene.texts(3)) == ["new 1", "new 2", "room"]
+    finally:
+        node.kill()

@@ -88,6 +88,8 @@ class Journey:
         """The manual's reason why the receiver may not catch up in a chat."""
         if self.kind == "python":
             return table.NO_PROVIDER
+        if chat.unlisted is table.NEVER_LISTED and self.kind == "python-calls" and not is_first_start:
+            return None
         if chat.unlisted in (table.NEVER_LISTED, table.AGENT_IS_LIVE):
             return chat.unlisted
         if chat.unlisted is table.LISTED_ONCE_READ and self.kind == "python-http" and not is_read:
