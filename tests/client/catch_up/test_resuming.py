@@ -156,8 +156,12 @@ async def test_lost_messages_that_the_loop_takes_late_do_not_move_the_position(s
     assert await scene.texts(1) == ["new 1"]
 
 
-async def test_lost_messages_that_wait_for_missed_ones_hide_no_new_ones(scene):
-    await scene.write("kept")
+@pytest.mark.parametrize("is_listed", [False, True])
+async def test_lost_messages_that_wait_for_missed_ones_hide_no_new_ones(scene, is_listed):
+    if is_listed:
+        await scene.write("kept")
+    else:
+        await scene.admin.delete_conversation(scene.ben, scene.group, GROUP)
     await scene.node.take_snapshot()
     client = await scene.connect()
     async with scene.offline():
@@ -171,6 +175,18 @@ async def test_lost_messages_that_wait_for_missed_ones_hide_no_new_ones(scene):
         await scene.write("new 2", "new 3")
         scene.link.passes_calls.set()
     assert await scene.texts(2) == ["new 2", "new 3"]
+
+
+async def test_a_sent_message_does_not_come_back_after_an_interrupted_catch_up(scene):
+    await scene.write("before the start")
+    client = await scene.connect()
+    async with scene.offline():
+        await scene.write("missed")
+        scene.link.refuses_calls = True
+    await client.send(scene.group, GROUP, "mine")
+    async with scene.offline():
+        scene.link.refuses_calls = False
+    assert await scene.texts(1) == ["missed"]
 
 
 async def test_an_older_epoch_and_a_lowered_position_cause_no_other_duplicates(scene):
