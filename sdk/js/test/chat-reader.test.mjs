@@ -580,3 +580,26 @@ chatTest("a catch-up ends if the missed messages no longer exist", async (world,
   });
   assert.deepEqual(client.positions["2:team"], 3);
 });
+
+for (const isEntryLate of [false, true]) {
+  const when = isEntryLate ? "before" : "after";
+  chatTest(`an outdated original that arrives ${when} the chat's first entry does not stay`, async (world) => {
+    const { client } = await world.start({ listens: true });
+    const group = world.group("new");
+    const original = group.store("secret");
+    group.state.begin_seq = 1;
+    const releaseOriginal = world.hold("messages");
+    const { promise, resolve } = Promise.withResolvers();
+    world.answers.sync = (_, body) => promise.then(() => world.answer("sync", body));
+    group.post(quoteOf(original, "copy"));
+    await world.pass();
+    if (isEntryLate) {
+      await releaseOriginal();
+    }
+    world.silently(() => group.edit(original, "edited"));
+    resolve();
+    await world.pass();
+    await releaseOriginal();
+    assert.equal(client.chat("new", 2).lastMessage.reply.text, isEntryLate ? "" : "edited");
+  });
+}

@@ -4,7 +4,7 @@ import { signToken } from "wukong-im-client/backend";
 import { NODES } from "../ways.mjs";
 import { serveBackend } from "./device.mjs";
 import { Dice } from "./dice.mjs";
-import { findDisorder } from "./events.mjs";
+import { findDisorder, isMissed } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
 import { createNetworkGlobals, log } from "./log.mjs";
 import { GROUPS, USERS } from "./world.mjs";
@@ -69,7 +69,7 @@ class Bot {
     return chats.flatMap(([chat, rows]) => {
       const received = this.#received.filter((each) => each.chat === chat);
       const isDue = ({ message_idstr: id }) => !this.#start.ids.has(id) && ledger.isOfPresentData(id);
-      const missed = rows.filter((row) => isDue(row) && !received.some((each) => each.messageId === row.message_idstr));
+      const missed = rows.filter((row) => isDue(row) && isMissed(chat, row.message_idstr, received));
       return [...findDisorder(chat, received), ...missed.map((row) => `${chat} has not delivered ${row.message_seq}`)];
     });
   }

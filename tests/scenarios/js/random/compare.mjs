@@ -3,6 +3,7 @@
  * The design page of the client lists what they leave out, and why.
  */
 import { isDeepStrictEqual } from "node:util";
+import { LIVE_ROOM } from "./world.mjs";
 
 /** The storage keeps this many messages of a chat. */
 const STORED_COUNT = 50;
@@ -75,6 +76,10 @@ function* compareHistory(key, chat, expected, isLive) {
   yield* compareMessages(`${key}, pin`, chat.pins, pins, { isLive: false, all });
 }
 
+/** A live room has no read position on the server, so each page counts its unread messages for itself. */
+const countListedUnread = ({ unread, list, chats }) =>
+  unread - (list.includes(LIVE_ROOM) ? chats[LIVE_ROOM].row.unread : 0);
+
 function* compareList(screen, fresh, isPartial, chatCount) {
   const missing = (fresh.serverList ?? fresh.list).slice(0, chatCount).filter((key) => !screen.list.includes(key));
   if (missing.length > 0 && !isPartial) {
@@ -83,8 +88,12 @@ function* compareList(screen, fresh, isPartial, chatCount) {
   // Opening lists a chat: an empty one at the time of that, and also one that the user can read outside their list.
   const isReadOutside = (key) =>
     screen.opened.includes(key) && !fresh.list.includes(key) && fresh.chats[key].lastMessage;
-  const hasPlace = (key) => screen.chats[key]?.lastMessage && !isReadOutside(key);
-  const describe = ({ list, unread, blocked }) => ({ order: list.filter(hasPlace), unread, blocked });
+  const hasPlace = (key) => key !== LIVE_ROOM && screen.chats[key]?.lastMessage && !isReadOutside(key);
+  const describe = (each) => ({
+    order: each.list.filter(hasPlace),
+    unread: countListedUnread(each),
+    blocked: each.blocked,
+  });
   yield* compareFields("the list", describe(screen), describe(fresh));
 }
 
@@ -101,7 +110,7 @@ export function* compareScreens(screen, fresh, { isOffline = false, isPartial = 
   for (const [key, chat] of Object.entries(screen.chats)) {
     const expected = fresh.chats[key];
     const isLive = chat.isOpen && !isOffline;
-    yield* compareFields(key, chat.row, expected.row);
+    yield* compareFields(key, chat.row, { ...expected.row, ...(key === LIVE_ROOM && { unread: chat.row.unread }) });
     if (excused?.has(key)) {
       continue;
     }

@@ -1,9 +1,16 @@
 /** The comparison of a page's events "message" with the history of each chat. */
 import { OWNS_SERVER } from "./environment.mjs";
 import { ledger, readStoredMs } from "./ledger.mjs";
+import { LIVE_ROOM } from "./world.mjs";
 
 /** A client learns the server's time from its login, so it may be this much too early. */
 const LOGIN_DELAY_MS = 200;
+
+/** The client catches up in a live room only after it has had a message of that room. received: its events there. */
+function isBeforeLiveRoomCatchUp(chat, messageId, received) {
+  const isEarlier = (each) => ledger.isOfPresentData(each.messageId) && BigInt(each.messageId) < BigInt(messageId);
+  return chat === LIVE_ROOM && !received.some(isEarlier);
+}
 
 /** Yields a problem unless each message of other users has come once and in order, and none from before the page. */
 export function* checkEvents({ uid, page, isListening, chatCount }, fresh) {
@@ -29,12 +36,18 @@ export function* checkEvents({ uid, page, isListening, chatCount }, fresh) {
     for (const { messageSeq, messageId, fromUid } of hasLeft ? [] : messages) {
       const isNew = isSynced ? messageSeq > (lastSync.seqs[chat] ?? 0) : ledger.isOfPresentData(messageId);
       // The user has deleted the messages before `firstSeq`, and all of a chat that is not listed.
-      const isDue = isNew && messageSeq >= firstSeq && fromUid !== uid && !ledger.blockedUids.has(fromUid);
-      if (isDue && !received.some((each) => each.messageId === messageId)) {
+      const isKept = chat === LIVE_ROOM || messageSeq >= firstSeq;
+      const isDue = isNew && isKept && fromUid !== uid && !ledger.blockedUids.has(fromUid);
+      if (isDue && isMissed(chat, messageId, received)) {
         yield `${chat} has not delivered message ${messageSeq}`;
       }
     }
   }
+}
+
+/** Whether a message that is due has not come. received: the events of its chat. */
+export function isMissed(chat, messageId, received) {
+  return !received.some((each) => each.messageId === messageId) && !isBeforeLiveRoomCatchUp(chat, messageId, received);
 }
 
 /** Yields a problem unless the ids rise. Unlike seqs, they do so across restores and rollbacks too. */

@@ -2,7 +2,7 @@
 import { until } from "../setup.mjs";
 import { compareFields, compareScreens } from "./compare.mjs";
 import { Device } from "./device.mjs";
-import { allChatsOf, call, GROUPS, toFields } from "./world.mjs";
+import { allChatsOf, call, GROUPS, LIVE_ROOM, toFields } from "./world.mjs";
 
 const decode = (base64) => Buffer.from(base64, "base64").toString();
 
@@ -39,10 +39,13 @@ function describeRow(row, isShown) {
   };
 }
 
-function* compareChat(key, chat, entry, rows, isShown) {
+function* compareEntry(key, chat, entry) {
   const { unread, muted, pinned, archived, marked_unread: isMarkedUnread } = entry;
   const derived = { isMentioned: entry.mention_seq > entry.read_seq, isModerator: entry.role === "moderator" };
   yield* compareFields(key, chat.row, { ...chat.row, unread, muted, pinned, archived, isMarkedUnread, ...derived });
+}
+
+function* compareRows(key, chat, rows, isShown) {
   const shown = rows.filter((row) => isShown(row.from_uid));
   const seqs = chat.messages.map((each) => each.messageSeq);
   yield* compareFields(key, { seqs }, { seqs: shown.map((row) => row.message_seq) });
@@ -64,11 +67,14 @@ async function compareWithServer(device, screen) {
   const unread = entries.reduce((sum, entry) => sum + (entry.muted ? 0 : entry.unread), 0);
   const actual = { chats: screen.list.toSorted(), blocked: screen.blocked, unread: screen.unread };
   const problems = [...compareFields("the list", actual, { chats: keys.toSorted(), blocked, unread })];
+  const isShownIn = (key) => (sender) => !(GROUPS.includes(key) && blocked.includes(sender));
   for (const [index, key] of keys.entries()) {
-    const isShown = (sender) => !(GROUPS.includes(key) && blocked.includes(sender));
-    screen.chats[key].isLastHidden = !isShown(entries[index].message?.from_uid);
+    screen.chats[key].isLastHidden = !isShownIn(key)(entries[index].message?.from_uid);
     screen.chats[key].firstSeq = entries[index].first_seq;
-    problems.push(...compareChat(key, screen.chats[key], entries[index], await readHistory(device, key), isShown));
+    problems.push(...compareEntry(key, screen.chats[key], entries[index]));
+  }
+  for (const key of screen.chats[LIVE_ROOM].isRefused ? keys : [...keys, LIVE_ROOM]) {
+    problems.push(...compareRows(key, screen.chats[key], await readHistory(device, key), isShownIn(key)));
   }
   return problems;
 }

@@ -6,7 +6,17 @@ import { bot } from "./bot.mjs";
 import { createContent } from "./device-steps.mjs";
 import { ledger } from "./ledger.mjs";
 import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
-import { CHANGING_GROUPS, GROUPS, OTHERS, STEADY, strangers, toFields, toStoredFields, USERS } from "./world.mjs";
+import {
+  CHANGING_GROUPS,
+  GROUPS,
+  LIVE_ROOM,
+  OTHERS,
+  STEADY,
+  strangers,
+  toFields,
+  toStoredFields,
+  USERS,
+} from "./world.mjs";
 
 const OPEN_STREAMS_LIMIT_COUNT = 2;
 const STRANGERS_LIMIT_COUNT = 10;
@@ -134,13 +144,22 @@ const subscribers = ({ device }) => ({ subscribers: [device.uid] });
 const uids = ({ device }) => ({ uids: [device.uid] });
 
 /** As `changeGroup`, for a route that takes the group out of the user's list. */
-function shutOut(route, choose) {
+function shutOut(route, choose, chats = CHANGING_GROUPS) {
   return async (step) => {
-    const chat = step.dice.pick(CHANGING_GROUPS);
+    const chat = step.dice.pick(chats);
     ledger.leftGroups.add(`${step.device.uid} ${chat}`);
     await api[route]({ ...toFields(chat), ...choose(step) });
     return chat;
   };
+}
+
+/** A live room sends no hint to a user who joins it, so a page that it has refused waits for its next message. */
+async function addViewer(step) {
+  // A permanent member stays one, so only a user who was removed becomes a temporary one.
+  const body = { ...toFields(LIVE_ROOM), ...subscribers(step), temp_subscriber: step.dice.below(2) };
+  await api.channelSubscriberAdd(body);
+  await post({ ...step, chat: LIVE_ROOM }, 1);
+  return body;
 }
 
 function chooseRule({ dice }) {
@@ -169,6 +188,10 @@ export const BACK_END_STEPS = {
   members: {
     removeMember: [1, shutOut("channelSubscriberRemove", subscribers)],
     addMember: [3, changeGroup("channelSubscriberAdd", subscribers)],
+  },
+  viewers: {
+    removeViewer: [0.5, shutOut("channelSubscriberRemove", subscribers, [LIVE_ROOM])],
+    addViewer: [2, addViewer],
   },
   denylist: {
     deny: [0.5, shutOut("channelBlacklistAdd", uids)],

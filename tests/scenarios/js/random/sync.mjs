@@ -1,5 +1,6 @@
 /** The sync after each round of steps: the networks heal, and each device must come to show what a new one shows. */
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
+import { api } from "../setup.mjs";
 import { bot } from "./bot.mjs";
 import { compareScreens, findUnstored } from "./compare.mjs";
 import { checkEvents } from "./events.mjs";
@@ -7,7 +8,7 @@ import { ledger } from "./ledger.mjs";
 import { log } from "./log.mjs";
 import { readNewDevice } from "./new-device.mjs";
 import { ChromiumPlatform } from "./platforms.mjs";
-import { allChatsOf } from "./world.mjs";
+import { allChatsOf, LIVE_ROOM, toFields } from "./world.mjs";
 
 const SETTLE_MS = Number(process.env.SETTLE_MS ?? 30_000);
 const FIRST_PAUSE_MS = 50;
@@ -111,6 +112,13 @@ async function noteSync(device) {
   device.hasStorageFailed = device.roomBytes !== undefined;
 }
 
+/** A live room that has grown back to its old length needs its next message (docs/javascript.md#after-a-restore). */
+async function revealLossInLiveRoom(devices) {
+  if (devices.some(({ page }) => page.start.generation !== ledger.generation)) {
+    await api.messageSend({ ...toFields(LIVE_ROOM), payload: "after the loss" });
+  }
+}
+
 /** devices: those that have a page. The checks open no chat on them, because that would repair what is stale. */
 export async function syncAndCheck(devices) {
   for (const device of devices) {
@@ -118,6 +126,7 @@ export async function syncAndCheck(devices) {
     await device.run("call", { method: "resume" });
   }
   await settle(devices, "outbox", checkIdle);
+  await revealLossInLiveRoom(devices);
   await ledger.readAllChannels();
   await settle(devices, "outbox", checkSent);
   newDevices.clear();

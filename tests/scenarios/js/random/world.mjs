@@ -9,7 +9,9 @@ export const OTHERS = ["robot", "troll"];
 /** A chat is named by its type and id. This one keeps its members and its history. */
 export const STEADY = `${GROUP}:steady`;
 export const CHANGING_GROUPS = [`${GROUP}:red`, `${GROUP}:blue`];
-export const GROUPS = [STEADY, ...CHANGING_GROUPS];
+/** A live room has members like a group, but no entry in their lists. */
+export const LIVE_ROOM = "9:show";
+export const GROUPS = [STEADY, ...CHANGING_GROUPS, LIVE_ROOM];
 
 export const partnerOf = (uid) => USERS.find((each) => each !== uid);
 export const chatsOf = (uid) => [...GROUPS, `${PERSON}:${partnerOf(uid)}`, `${PERSON}:robot`];

@@ -1,0 +1,47 @@
+import assert from "node:assert/strict";
+import { chatTest, idsOf } from "./chat-world.mjs";
+
+const LIVE_ROOM = 9;
+
+function createRoom(world) {
+  const room = world.group("show");
+  room.fields.channel_type = LIVE_ROOM;
+  room.isListed = false;
+  return room;
+}
+
+chatTest("the unread messages of a live room add nothing to the total of the next start", async (world) => {
+  const { client } = await world.reload();
+  createRoom(world).post("hello");
+  await world.pass();
+  assert.equal(client.unread, 1);
+  assert.equal((await world.reloadOffline()).client.unread, 0);
+});
+
+chatTest("a closed live room corrects its last message after a reconnect", async (world) => {
+  const { client } = await world.start();
+  const room = createRoom(world);
+  const row = room.post("secret");
+  await world.whileDisconnected(() => room.edit(row, "edited"));
+  assert.deepEqual([idsOf(client)[0], client.chats[0].lastMessage.text], ["show", "edited"]);
+});
+
+chatTest("a message that is sent again to a live room delivers no others from before the start", async (world) => {
+  const room = createRoom(world);
+  room.store("again", "ann", { client_msg_no: "first" });
+  room.store("old");
+  const { client, heard } = await world.start({ listens: true });
+  void client.chat("show", LIVE_ROOM).send("again", { clientMsgNo: "first" });
+  await world.pass();
+  room.post("new");
+  await world.pass();
+  assert.deepEqual(heard, ["new"]);
+});
+
+chatTest("a live room does not keep an unread mark, which the server ignores", async (world) => {
+  createRoom(world);
+  const chat = (await world.start()).client.chat("show", LIVE_ROOM);
+  void chat.markUnread();
+  await world.pass();
+  assert.equal(chat.isMarkedUnread, false);
+});
