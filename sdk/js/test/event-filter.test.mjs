@@ -35,7 +35,7 @@ test("all messages after a saved position are new, unless the server was install
   assert.deepEqual(admit(before(1), after(2)), [2]);
 });
 
-test("the absences of several answers add up, and end with a loss", () => {
+test("the absences of several answers add up, and after a loss remain only for the held messages", () => {
   const { filter, admit } = create({ position: 1 });
   filter.addAbsences([[2, 4]]);
   filter.addAbsences([
@@ -43,17 +43,17 @@ test("the absences of several answers add up, and end with a loss", () => {
     [6, 6],
   ]);
   assert.deepEqual(admit(...[2, 3, 4, 5, 6, 7].map((seq) => after(seq))), [5, 7]);
-  filter.onLoss(1);
-  assert.deepEqual(admit(after(2)), [2]);
+  filter.onLoss(1, [4]);
+  assert.deepEqual(admit(after(2), after(4)), [2]);
 });
 
 test("after a loss, ids tell the new messages from the delivered ones, also through a second loss", () => {
   const maxId = START_ID + 10;
   const { store, filter, admit } = create({ position: 5, mark: { seq: 5, maxId } });
   admit(after(5, 10));
-  filter.onLoss(4);
+  filter.onLoss(4, []);
   Object.assign(store, { position: 1, checkpoint: { mark: { seq: 1, maxId: 1 } } });
-  filter.onLoss(4);
+  filter.onLoss(4, []);
   assert.deepEqual(filter.resumption, { position: 4, maxId });
   assert.deepEqual(admit(after(2, 10), after(3, 11), after(4, 12)), [3, 4]);
 });
@@ -61,6 +61,6 @@ test("after a loss, ids tell the new messages from the delivered ones, also thro
 test("a loss from before the start leaves the messages old that were sent before the start", () => {
   const { filter, admit } = create({ position: 5, mark: { seq: 5, maxId: 1 } });
   filter.markNewAfter(5);
-  filter.onLoss(5);
+  filter.onLoss(5, []);
   assert.deepEqual(admit(before(4), after(5)), [5]);
 });

@@ -80,6 +80,15 @@ chatTest("a chat that returns delivers nothing from before the start", async (wo
   assert.deepEqual(heard, ["4", "5"]);
 });
 
+chatTest("a left chat does not return to the list when it is opened", async (world, team) => {
+  team.fill(1);
+  team.leave();
+  const { client, chat } = await world.start({ listens: true });
+  chat.subscribe(() => {})();
+  await world.pass();
+  assert.deepEqual(idsOf(client), []);
+});
+
 chatTest("a removal during the catch-up loses no message", async (world, team) => {
   const { heard } = await world.start({ listens: true });
   world.answers.sync = (page) => {
@@ -89,6 +98,16 @@ chatTest("a removal during the catch-up loses no message", async (world, team) =
   };
   await world.whileDisconnected(() => team.fill(3));
   assert.deepEqual(heard, ["1", "2", "3"]);
+});
+
+chatTest("a user who is added again during the catch-up keeps the chat's last message", async (world, team) => {
+  const { chat, heard } = await world.start({ listens: true });
+  const release = world.hold("history");
+  await world.whileDisconnected(() => [team.fill(3), team.leave()]);
+  team.rejoin();
+  await world.pass();
+  await release();
+  assert.deepEqual([heard, chat.lastMessage.text], [["1", "2", "3"], "3"]);
 });
 
 chatTest("a left chat delivers once, also across a resumption, and then costs no call", async (world) => {
