@@ -14,13 +14,12 @@ from pathlib import Path
 from typing import Any
 
 from wukong.channel.messages.idempotency import idempotency_key
-from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, implicit_members, slot_of, stored_channel
 from wukong.channel.schema.row_keys import channel_part, seq_part
 from wukong.channel.schema.rows import Head, encode, encode_head
-from wukong.constants import PERSON, RED_DOT
+from wukong.constants import MESSAGE_ID_BASE_MS, PERSON, RED_DOT
 from wukong.store.disk_usage import MAX_WRITE_BUFFER_BYTES
 from wukong.store.generations import slot_prefix
 from wukong.store.rocks import RocksStore

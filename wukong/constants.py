@@ -102,6 +102,9 @@ LEVEL_SLAVE: Final = int(DeviceLevel.SLAVE)
 LEVEL_MASTER: Final = int(DeviceLevel.MASTER)
 LEVEL_SHARED: Final = int(DeviceLevel.SHARED)
 
+MESSAGE_ID_BASE_MS: Final = 1288834974657
+"""Message ids count milliseconds from this time, 2010-11-04T01:42:54.657Z."""
+
 # Reserved ids. If a configuration key can change one, this is its default.
 SYSTEM_UID: Final = "____system"
 SYSTEM_DEVICE_ID: Final = "____device"

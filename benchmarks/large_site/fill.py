@@ -24,7 +24,6 @@ from benchmarks.large_site.shape import LAYERS, PEER_WEIGHTS, Shape, text_payloa
 from benchmarks.stored_chats import open_for_filling
 from wukong.channel.commands import ChannelInfo, PutChannel, SetToken
 from wukong.channel.messages.idempotency import idempotency_key
-from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.rule_table import RULES
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
@@ -33,7 +32,7 @@ from wukong.channel.schema.row_keys import channel_of_part, channel_part, listed
 from wukong.channel.schema.rows import Head, UserRow, decode_head, encode, encode_head, encode_user
 from wukong.channel.state import State
 from wukong.channel.users.presence import hash_token
-from wukong.constants import LEVEL_MASTER, RED_DOT
+from wukong.constants import LEVEL_MASTER, MESSAGE_ID_BASE_MS, RED_DOT
 from wukong.store.generations import META_PREFIX, slot_prefix
 from wukong.store.overlay import Overlay
 from wukong.store.rocks import RocksStore

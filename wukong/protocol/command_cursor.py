@@ -5,9 +5,16 @@ from typing import Self
 
 import msgspec
 
+from wukong.constants import MESSAGE_ID_BASE_MS
 from wukong.limits import MAX_SLOT_COUNT
 
 _SLOT_SHIFT = 12
+_TIME_SHIFT = 22
+
+
+def id_at(time_ms: int) -> int:
+    """The lowest message id of a unix millisecond."""
+    return max(0, time_ms - MESSAGE_ID_BASE_MS) << _TIME_SHIFT
 
 
 def slot_of_id(message_id: int) -> int:

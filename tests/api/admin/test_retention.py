@@ -19,9 +19,9 @@ from wukong.api.data.resumable_work import RunPosition, parse_cursor
 from wukong.api.use_cases import UseCases
 from wukong.channel.commands import EraseMessages, ImportMessages, PutRetention, RetentionPolicy, TrimMessages
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND, message_size_bytes
-from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, person_id
+from wukong.constants import MESSAGE_ID_BASE_MS
 from wukong.limits import DAY_MS, HOUR_MS
 from wukong.util.aging import Aging, AgingRecord
 

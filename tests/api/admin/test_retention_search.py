@@ -20,12 +20,12 @@ from wukong.api.data import channel_runs
 from wukong.api.data.app_commands import AppCommands
 from wukong.api.data.resumable_work import RunPosition, TimeBudget
 from wukong.channel.commands import DIGEST_BYTES, EditMessage, ImportHistory, RestoreMessages, SendMessage, TrimMessages
-from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.permissions import SUCCESS
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Head
+from wukong.constants import MESSAGE_ID_BASE_MS
 from wukong.limits import DAY_MS
 
 CHANNELS = [ChannelId(kind, f"g{number}") for kind in (2, 6) for number in range(12)]

@@ -9,10 +9,10 @@ from tests.channel.slot import Slot
 from tests.channel.steps import START_MS
 from wukong.channel.commands import ImportMessages, SendMessage
 from wukong.channel.messages.imports import FIRST_DIGEST, log_digest
-from wukong.channel.messages.messages import MESSAGE_ID_BASE_MS
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import IMPORT_CONFLICT, Reply
+from wukong.constants import MESSAGE_ID_BASE_MS
 
 GROUP = ChannelId(2, "old")
 NODE = 1_001 << 12

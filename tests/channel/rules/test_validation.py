@@ -9,11 +9,12 @@ from tests.channel.slot import Slot
 from tests.channel.steps import START_MS
 from wukong.channel import commands
 from wukong.channel.copies import COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_USER
-from wukong.channel.messages.messages import LAST_MS, MESSAGE_ID_BASE_MS
+from wukong.channel.messages.messages import LAST_MS
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.rows import Settings, encode
+from wukong.constants import MESSAGE_ID_BASE_MS
 
 OUT_OF_BOUNDS = Reply(15)
 

@@ -33,7 +33,8 @@ def refused_with(status: int, code: str) -> tuple[CallProvider, list[str]]:
 
 async def test_after_503_a_read_is_repeated_three_times_and_an_acknowledgement_never() -> None:
     provider, names = refused_with(503, "unavailable")
-    await provider.commands_taken(1)
+    with pytest.raises(ApiUnavailable):
+        await provider.commands({"acknowledge": True})
     with pytest.raises(ApiUnavailable):
         await provider.pull("g", 2, 0, 100)
     assert names == ["commands", *["history"] * 4]

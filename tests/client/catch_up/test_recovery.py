@@ -9,7 +9,6 @@ from tests.support.fake_server import GROUP, FakeServer, FakeSyncProvider, as_me
 from wukong.client import ApiUnavailable, Client, Message, State, SyncRefused, connect
 from wukong.client.catch_up.recovery import PAGE_COUNT, Recovery, Start
 from wukong.client.receive_buffer import ReceiveBuffer
-from wukong.client.sync import PartOfPage
 from wukong.constants import ChannelType
 
 
@@ -209,29 +208,6 @@ async def test_unconfirmed_commands_depend_on_the_start_option(
         await b.wait_for(State.SYNCED)
         await fill(server, 1, flags=4)
         assert await seqs(b, len(expected)) == expected
-
-
-async def test_commands_that_arrive_while_the_old_ones_are_discarded_are_delivered(server: FakeServer) -> None:
-    class BusyCommands(Commands):
-        """Like the user's calls, during each of which a live command arrives."""
-
-        async def commands(self, limit: int) -> Sequence[Message]:
-            assert len(self.taken) < 5, "the client keeps discarding"
-            await fill(server, 1, flags=4)
-            buffer.add(("g", GROUP, True), as_message(server.channel("g", GROUP).commands[-1], "g", GROUP), 1)
-            return PartOfPage(await super().commands(2))
-
-    await fill(server, 3, flags=4)
-    buffer = ReceiveBuffer(limit_count=10, channels_limit_count=10, on_gap=lambda _: None)
-    options = {"provider": None, "start": "now", "gap_wait_s": 0, "is_own": lambda _: False, "random": Random(1)}
-    recovery = Recovery(buffer, commands=BusyCommands(server), **options)
-    async with asyncio.TaskGroup() as tasks:
-        recovery.attach(tasks)
-        await recovery.load_positions()
-    # The catch-up adds the unconfirmed commands before it releases the live ones.
-    buffer.add(("g", GROUP, True), as_message(server.channel("g", GROUP).commands[-1], "g", GROUP), 0)
-    buffer.release_commands()
-    assert [delivery.message.message_seq for _, delivery in buffer._ready] == [4, 5, 6]
 
 
 async def test_a_recovery_ends_without_an_error_if_a_restore_resets_its_channel(server):

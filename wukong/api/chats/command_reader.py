@@ -77,8 +77,8 @@ class CommandReader:
         commands = []
         for chat in await self._find_chats():
             channel, seqs = channel_of_part(chat[1]), await self._find_covered(chat)
-            for seq in seqs[step - 1 : -1 : step] + seqs[-1:]:
-                commands.append((channel.id, AcknowledgeCommands(channel, self._uid, seq)))
+            ends = seqs[step - 1 : -1 : step] + seqs[-1:]
+            commands += [(channel.id, AcknowledgeCommands(channel, self._uid, seq)) for seq in ends]
         await self._slots.execute_all(commands)
 
     async def _find_covered(self, chat: Chat) -> list[int]:

@@ -14,11 +14,11 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part, named_prefix, prefix_end, seq_part, waiting_key
 from wukong.channel.schema.rows import Head
 from wukong.channel.state import State
+from wukong.constants import MESSAGE_ID_BASE_MS
 
 # Flag of stored messages whose content was erased (retention.py) or recalled (edits.py).
 ERASED = 0x10
 
-MESSAGE_ID_BASE_MS = 1288834974657  # 2010-11-04T01:42:54.657Z
 # Range of times that message ids can represent, until 2080. The upper end leaves room for steps that run ahead of the
 # clock.
 FIRST_MS = MESSAGE_ID_BASE_MS

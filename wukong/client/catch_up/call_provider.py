@@ -1,8 +1,8 @@
 """Fetches missed messages, commands and changes with the user's own calls, and edits and recalls messages."""
 
 import uuid
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from typing import Final
 
 import msgspec
@@ -12,7 +12,7 @@ from wukong.client.admin_edits import CONFLICTS_LIMIT_COUNT
 from wukong.client.catch_up.bisection import find_first_newer
 from wukong.client.chat_names import history_id
 from wukong.client.connection.calls import Caller
-from wukong.client.errors import ApiRefused, ApiUnavailable, SyncRefused
+from wukong.client.errors import ApiRefused, SyncRefused
 from wukong.client.message import Message, Payload, payload_bytes
 from wukong.client.models import Changed, ChangedResponse, ChangeRowsPage, ChangesPage, MessageRow
 from wukong.client.requests import Json, channel_body
@@ -26,6 +26,11 @@ class _History(msgspec.Struct, frozen=True):
     messages: list[MessageRow]
     more: bool
     epoch: str
+
+
+class CommandRow(MessageRow, frozen=True, gc=False, kw_only=True):
+    acknowledged: bool | None = None
+    """None: the node has ignored the cursor."""
 
 
 def _chat_body(channel_id: str, channel_type: int, **more: object) -> Json:
@@ -45,13 +50,10 @@ def _final_refusals() -> Iterator[None]:
 
 
 class CallProvider:
-    """A `CommandProvider` and `ChangeProvider` over the client's connection, and the history for `ChatList`."""
+    """A `ChangeProvider` over the client's connection, with the history and the command messages."""
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
-        # The page that the last acknowledgement has returned. Another client of the user may acknowledge it, so it
-        # cannot be read again.
-        self._next_commands: list[MessageRow] = []
 
     async def _history(self, channel_id: str, channel_type: int, **fields: object) -> _History:
         return await self._caller.call(_History, "history", _chat_body(channel_id, channel_type, counts=0, **fields))
@@ -62,18 +64,9 @@ class CallProvider:
         rows = [replace(row.to_message(), channel_id=channel_id, synced=True) for row in page.messages]
         return PartOfPage(rows) if rows and page.more else rows
 
-    async def commands(self, limit: int) -> Sequence[Message]:
+    async def commands(self, body: Mapping[str, object]) -> list[CommandRow]:
         with _final_refusals():
-            rows = self._next_commands or await self._caller.call(list[MessageRow], "commands", {})
-        self._next_commands = []
-        # Only an empty page is known to be the last.
-        return PartOfPage(replace(row.to_message(), synced=True) for row in rows) if rows else []
-
-    async def commands_taken(self, last_seq: int) -> None:
-        # The call also reads the next page, which a repetition would acknowledge unseen. If it has failed, the same
-        # commands come again, and the client drops them.
-        with suppress(ApiUnavailable), _final_refusals():
-            self._next_commands = await self._caller.call(list[MessageRow], "commands", {"acknowledge": True})
+            return await self._caller.call(list[CommandRow], "commands", body)
 
     async def changes(self, channel_id: str, channel_type: int, cursor: str) -> ChangesPage:
         with _final_refusals():

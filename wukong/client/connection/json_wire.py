@@ -102,6 +102,8 @@ class JsonProtocol:
         # The beginning of a frame that arrives in parts.
         self._parts = bytearray()
         self.logged_in = False
+        # The server's time at the login. Until its answer, this machine's.
+        self.login_ms = 0
         # Empty if the login has named none.
         self.installation_id = ""
 
@@ -109,6 +111,7 @@ class JsonProtocol:
         params = {"uid": uid, "token": token, "deviceId": device_id, "deviceFlag": device_flag}
         # A proxy may forward only whole WebSocket messages, so a large one on a slow link would look like silence.
         params |= {"clientTimestamp": now_ms, "parts": True}
+        self.login_ms = now_ms
         return _encode({"id": _LOGIN, "method": "connect", "params": params})
 
     def send_frame(self, packet: Send) -> bytes:
@@ -186,6 +189,7 @@ class JsonProtocol:
             result = _Result(error.code) if error else _decode_result(frame.result)
             self.logged_in = result.reason_code == ReasonCode.SUCCESS
             self.installation_id = result.installation
+            self.login_ms += result.time_diff
             return Connack(result.reason_code, result.time_diff)
         return Pong() if kind == _PING else None
 
