@@ -6,13 +6,12 @@ stays there for that long. A queue leads to the rows whose day has ended, and la
 
 from typing import Final
 
-from wukong.channel.messages.messages import last_message_id
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.formats import MEMBER_PERIODS_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import read_channel_part, seq_part
 from wukong.channel.schema.rows import Head, Period, UserRow
-from wukong.channel.state import State
+from wukong.channel.state import State, last_message_id
 from wukong.limits import FORMER_MEMBER_MS, MAX_ENDED_PERIODS, SECOND_MS
 
 _KEY_START_BYTES: Final = len(row_keys.FORMER_MEMBER_QUEUE + seq_part(0))

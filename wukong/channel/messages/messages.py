@@ -52,12 +52,6 @@ def timestamp_of_id(message_id: int) -> int:
     return (message_id >> 22) + MESSAGE_ID_BASE_MS
 
 
-def last_message_id(state: State) -> int:
-    """An id that no message of the slot exceeds, and that all messages sent later do. Negative before the first."""
-    row = state.slot_row
-    return (row.id_ms - MESSAGE_ID_BASE_MS) << 22 | (state.slot & 1023) << 12 | row.id_step
-
-
 def stored_message(state: State, part: bytes, is_cmd: bool, seq: int) -> Message | None:
     """Read a channel's message or command message by its seq, even if erased or recalled. None if there is none."""
     row = state.get((row_keys.CMD_MESSAGE if is_cmd else row_keys.MESSAGE) + part + seq_part(seq))

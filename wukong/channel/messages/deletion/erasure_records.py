@@ -9,7 +9,6 @@ from hashlib import blake2b
 import msgspec
 
 from wukong.channel.commands import ERASURE_DIGEST_BYTES, RecordErasure
-from wukong.channel.messages.messages import last_message_id
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
@@ -18,7 +17,7 @@ from wukong.channel.schema.formats import UNDONE_ERASURES_FORMAT
 from wukong.channel.schema.replies import DONE, Reply
 from wukong.channel.schema.row_keys import seq_part, text_part
 from wukong.channel.schema.rows import encode
-from wukong.channel.state import State
+from wukong.channel.state import State, last_message_id
 
 
 class ErasureRecord(msgspec.Struct, frozen=True, array_like=True, gc=False):
