@@ -9,7 +9,7 @@ import { coalesce, Limiter } from "../src/client/util.js";
 import { defer, rejectWith, settle, timedTest } from "./exact-clock.mjs";
 
 /** answer: of each read, until the test replaces `server.answer`. */
-function create(answer, options = {}) {
+function create(answer) {
   const server = { answer, reads: [] };
   const log = { error: [], command: [], typing: [], synced: [], syncsCount: 0, changesCount: 0 };
   const read = async (_, body, isUrgent) => {
@@ -26,7 +26,7 @@ function create(answer, options = {}) {
     find: (id) => ({ id, unread: Number(id === "unread"), isMarkedUnread: id === "marked" }),
     syncChat: (chat) => log.synced.push(chat.id),
   };
-  const commands = new Commands({ options, background, blocks, list, emit, connection: { uid: "ann" } });
+  const commands = new Commands({ options: {}, background, blocks, list, emit, connection: { uid: "ann" } });
   return { server, log, calls, background, blocks, commands };
 }
 
@@ -126,33 +126,10 @@ test("the latest 10,000 stored commands are recognised, and others take no room"
   assert.deepEqual([0, 0, 1, 10_001, 2, 1].map(isNew), [true, true, false, true, false, true]);
 });
 
-test("only a stored command makes the client read the missed ones, and only with the option", async () => {
-  for (const [isOn, messageSeq, readsCount] of [
-    [true, 1, 1],
-    [true, 0, 0],
-    [false, 1, 0],
-  ]) {
-    const { commands, server, log } = create(() => [], { commands: isOn });
-    await commands.onCommand({ messageSeq, content: {} });
-    assert.deepEqual([server.reads.length, log.command.length], [readsCount, 1]);
-  }
-});
-
-timedTest("commands are behind from a failed read until the next, which acknowledges nothing", async () => {
-  const answers = [() => [{ header: {} }], rejectWith(500), () => []];
-  const { commands, server } = create(() => answers.shift()());
-  assert.deepEqual([await commands.readMissed(), commands.isBehind], [false, true]);
-  assert.deepEqual([await commands.readMissed(), commands.isBehind], [true, false]);
-  assert.deepEqual(
-    server.reads.map((each) => each.acknowledge),
-    [false, true, false],
-  );
-});
-
 test("the user and blocked users never type, and only the system clears a badge", async () => {
   const { commands, blocks, log } = create();
   const push = (fromUid, cmd, channel_id) =>
-    commands.onCommand({ fromUid, channelType: 2, content: { cmd, param: { channel_id } } });
+    commands.deliver({ fromUid, channelType: 2, content: { cmd, param: { channel_id } } });
   blocks.restore(["troll"]);
   for (const uid of ["ann", "bob", "troll"]) {
     await push(uid, "typing");

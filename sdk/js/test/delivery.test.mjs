@@ -251,28 +251,6 @@ chatTest("an own message that a read finds before its acknowledgement shows once
   assert.deepEqual([textsOf(chat), heard], [["mine", "yours"], ["yours"]]);
 });
 
-chatTest("missed commands come before live ones, each once, and are acknowledged", async (world, team) => {
-  world.blocked = ["troll"];
-  const pages = [];
-  world.answers.commands = () => pages.shift() ?? [];
-  const { client } = await world.start({ commands: true });
-  const names = [];
-  client.on("command", ({ content }) => names.push(content.cmd));
-  const command = (cmd, uid) => team.store({ cmd }, uid, { header: { sync_once: 1 } });
-  pages.push([command("missed"), command("spam", "troll"), command("live")]);
-  await world.callsOf(() => team.push(team.rows[2]));
-  assert.deepEqual(
-    [names, world.calls.map((each) => each.acknowledge)],
-    [
-      ["missed", "live"],
-      [false, true],
-    ],
-  );
-  pages.push([command("away")]);
-  await world.whileDisconnected();
-  assert.deepEqual(names.at(-1), "away");
-});
-
 chatTest("a user is typing until their message comes, or for six seconds", async (world, team) => {
   const { chat } = await world.start();
   for (const uid of ["ann", "bob", "cat"]) {
@@ -302,18 +280,6 @@ chatTest("a live room begins with its first push, and catches up without an entr
   team.post("after a restore");
   await world.pass();
   assert.deepEqual(heard.at(-1), "after a restore");
-});
-
-chatTest("a failed read of commands is repeated", async (world, team) => {
-  world.answers.commands = failWith(500);
-  const { client } = await world.start({ commands: true });
-  const names = [];
-  client.on("command", ({ content }) => names.push(content.cmd));
-  const pages = [[team.store({ cmd: "missed" })]];
-  world.answers.commands = () => pages.shift() ?? [];
-  await world.pass(5_000);
-  assert.deepEqual(names, ["missed"]);
-  assert.ok(world.errors.splice(0).length > 0);
 });
 
 chatTest("a command in the history is delivered as a command, and is not shown", async (world, team) => {

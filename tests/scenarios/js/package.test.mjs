@@ -96,6 +96,34 @@ test("stored commands are delivered once and in order, also those that were miss
   assert.deepEqual([texts(kim.commands.slice(103)), lee.commands], [["by a client"], []]);
 });
 
+test("a running or resumed program gets each command since its start, although the phone has acknowledged it", async t => {
+  const header = { sync_once: 1 }, payload = text => Buffer.from(JSON.stringify({ type: 1, content: text })).toString("base64");
+  const command = async text => {
+    await post({ channel_id: "pam", channel_type: PERSON }, "max", `${text} in a chat`, { header });
+    await api.messageSend({ subscribers: ["pam"], header, payload: payload(`${text} by name`) });
+    return [`${text} in a chat`, `${text} by name`];
+  };
+  const acknowledge = async () => {
+    await api.messageSync({ uid: "pam" });
+    await api.messageSyncack({ uid: "pam", last_message_seq: 1 });
+  };
+  await command("old");
+  const first = await logIn(t, "pam"), expected = [];
+  assert.equal((await api.messageSync({ uid: "pam" })).length, 2);
+  await whileOffline(first, async () => {
+    expected.push(...await command("missed"));
+    await acknowledge();
+  });
+  await until(() => first.commands.length === 2);
+  expected.push(...await command("live"));
+  await until(() => first.commands.length === 4);
+  first.stop();
+  expected.push(...await command("stopped"));
+  await acknowledge();
+  const second = await logIn(t, "pam", { positions: first.positions });
+  assert.deepEqual(texts([...first.commands, ...second.commands]), expected);
+});
+
 test("unreadClear of the system account lowers the count, and keeps a message that came after the read", async t => {
   const nia = await logIn(t, "nia"), chat = nia.chat("oli"), place = { channel_id: "nia", channel_type: PERSON };
   const param = { channel_id: "oli", channel_type: PERSON, unread: 0 };

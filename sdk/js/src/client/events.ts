@@ -28,7 +28,7 @@ export interface Events {
   message: Message;
   /** A message of a chat's `messages` was edited, recalled, erased or rewritten by a hook, or its stream has ended. */
   update: Message;
-  /** A command message. Those that were sent while the client was offline need the option `commands`. */
+  /** A command message that this client did not send. With chats: each since the program's start, once and in order. */
   command: Message;
   /** Work in the background has failed, and not for lack of a network. A read is repeated, except after 400 or 403. */
   error: Error;

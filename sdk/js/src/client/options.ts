@@ -56,7 +56,7 @@ export interface Options<Chat> {
   positions?: Readonly<Record<string, number>> | undefined;
   /** Where the event "message" begins in chats without a position. Default: "now" */
   start?: "now" | "unread" | undefined;
-  /** Also deliver the stored commands that the user has missed, and acknowledge them. For one client of a user. */
+  /** A new program also gets the commands from before its start that the user has not acknowledged. */
   commands?: boolean | undefined;
   /** The length of the list of chats, up to 20,000, which Infinity stands for. Default: the server's, which is 1,000 */
   chatCount?: number | undefined;

@@ -7,8 +7,10 @@
 import { IDS_PER_MS, toFirstId } from "../message.js";
 import type { Mark } from "./checkpoint.js";
 
-/** The digits of `DeliveryStart.id`, in three groups. */
-const START_KEYS = ["0:start:1", "0:start:2", "0:start:3"];
+/** The key of `DeliveryStart.id`. */
+const START_KEY = "0:start";
+/** After the key of a message id: its digits, in three groups. */
+const GROUP_SUFFIXES = [":1", ":2", ":3"];
 const GROUP_DIGITS_COUNT = 7;
 /** The start as version 0.16 has saved it, in unix seconds. */
 const SINCE_KEY = "0:since";
@@ -22,7 +24,7 @@ const EXCESS_PREFIX = "0:excess:";
 const EXCESS_UNIT = 4;
 const IDS_PER_S = 1000 * IDS_PER_MS;
 
-type Positions = Readonly<Record<string, number>>;
+export type Positions = Readonly<Record<string, number>>;
 
 /** Where a chat continues. */
 export interface Resumption {
@@ -72,17 +74,23 @@ export function readPositions(positions: Positions): SavedPosition[] {
   });
 }
 
-export function writeStart(id: string): [string, number][] {
-  const digits = id.padStart(START_KEYS.length * GROUP_DIGITS_COUNT, "0");
+export function writeId(key: string, id: string): [string, number][] {
+  const digits = id.padStart(GROUP_SUFFIXES.length * GROUP_DIGITS_COUNT, "0");
   const readGroup = (index: number) => digits.slice(index * GROUP_DIGITS_COUNT, (index + 1) * GROUP_DIGITS_COUNT);
-  return START_KEYS.map((key, index) => [key, Number(readGroup(index))]);
+  return GROUP_SUFFIXES.map((suffix, index) => [key + suffix, Number(readGroup(index))]);
+}
+
+export function readId(positions: Positions, key: string): string | undefined {
+  const groups = GROUP_SUFFIXES.map((suffix) => positions[key + suffix]);
+  const digits = groups.map((each) => `${each}`.padStart(GROUP_DIGITS_COUNT, "0")).join("");
+  return groups.includes(undefined) ? undefined : digits.replace(/^0+(?=.)/, "");
+}
+
+export function writeStart(id: string): [string, number][] {
+  return writeId(START_KEY, id);
 }
 
 export function readStart(positions: Positions): string | undefined {
-  if (START_KEYS.every((key) => key in positions)) {
-    const groups = START_KEYS.map((key) => `${positions[key]}`.padStart(GROUP_DIGITS_COUNT, "0"));
-    return groups.join("").replace(/^0+(?=.)/, "");
-  }
   const since = positions[SINCE_KEY];
-  return since ? Math.max(toFirstId(since), 0).toFixed() : undefined;
+  return readId(positions, START_KEY) ?? (since ? Math.max(toFirstId(since), 0).toFixed() : undefined);
 }
