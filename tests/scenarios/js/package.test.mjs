@@ -97,10 +97,10 @@ test("stored commands are delivered once and in order, also those that were miss
 });
 
 test("a running or resumed program gets each command since its start, although the phone has acknowledged it", async t => {
-  const header = { sync_once: 1 }, payload = text => Buffer.from(JSON.stringify({ type: 1, content: text })).toString("base64");
+  const header = { sync_once: 1 };
   const command = async text => {
     await post({ channel_id: "pam", channel_type: PERSON }, "max", `${text} in a chat`, { header });
-    await api.messageSend({ subscribers: ["pam"], header, payload: payload(`${text} by name`) });
+    await api.messageSend({ subscribers: ["pam"], header, payload: { type: 1, content: `${text} by name` } });
     return [`${text} in a chat`, `${text} by name`];
   };
   const acknowledge = async () => {
@@ -121,6 +121,7 @@ test("a running or resumed program gets each command since its start, although t
   expected.push(...await command("stopped"));
   await acknowledge();
   const second = await logIn(t, "pam", { positions: first.positions });
+  await until(() => second.commands.length >= 2);
   assert.deepEqual(texts([...first.commands, ...second.commands]), expected);
 });
 
