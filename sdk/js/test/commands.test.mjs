@@ -139,6 +139,8 @@ chatTest("a node of version 0.16 gets no acknowledgement for a page with an unde
   await world.whileDisconnected(() => server.store("missed"));
   assert.deepEqual([plain.names, server.waiting.length], [["missed"], 2]);
   await world.stop();
+  assert.deepEqual((await start(world, { positions: plain.client.positions })).names, []);
+  await world.stop();
   server.store("third");
   const asking = await start(world, { commands: true });
   assert.deepEqual([asking.names, server.waiting], [["old", "missed", "third"], []]);

@@ -17,10 +17,14 @@ from wukong.client.catch_up.call_provider import CallProvider, CommandRow
 from wukong.client.catch_up.recovery import Recovery, Start
 from wukong.client.errors import ApiUnavailable, SyncRefused
 from wukong.client.receive_buffer import ReceiveBuffer
+from wukong.limits import KIB
 from wukong.protocol.command_cursor import CommandCursor, id_at
 
 log = logging.getLogger("wukong.client")
 
+# A page of this many commands or bytes may not be the last.
+_PAGE_COUNT: Final = 100
+_FULL_BYTES: Final = 128 * KIB
 _SAVED: Final = re.compile(r"/(now|unread)(\d+(?:\.\d+)*)")
 
 
@@ -93,9 +97,11 @@ class CommandFollower:
         later = self._cursor
         while rows:
             await self._hand_out([row for row in rows if self._cursor.lacks(row.message_id)], moves_cursor=False)
-            if not all(later.is_wanted(row.message_id) for row in rows):
-                return False
             later = later.after(row.message_id for row in rows)
+            if not all(later.is_wanted(row.message_id) for row in rows):
+                if len(rows) == _PAGE_COUNT or sum(len(row.payload) for row in rows) >= _FULL_BYTES:
+                    return False
+                break
             try:
                 rows = await self._provider.commands({"acknowledge": True})
             except ApiUnavailable:
