@@ -103,7 +103,6 @@ class User:
             return
         # With HTTP, a resumed program needs "unread" for the chats without a position, and loses their read messages.
         start = self.first_start if self.calls or "epoch" not in self.saved else "unread"
-        start = "unread" if self.due_commands and "epoch" in self.saved else start
         for chat, read_id in self.read_ids.items():
             if not self.calls and chat not in self.saved["positions"]:
                 self.required[chat] = {each for each in self.required[chat] if each > read_id}

@@ -12,7 +12,7 @@ from tests.support.server import ServerProcess
 from tests.support.waiting import until
 from wukong.api.user_calls.lists import entries
 from wukong.client import ChannelType, ClientLimits, State, connect, sign_token
-from wukong.client.catch_up import chat_list
+from wukong.client.catch_up import chat_list, recovery
 
 pytestmark = pytest.mark.slow
 
@@ -175,6 +175,20 @@ async def test_lost_messages_that_wait_for_missed_ones_hide_no_new_ones(scene, i
         await scene.write("new 2", "new 3")
         scene.link.passes_calls.set()
     assert await scene.texts(2) == ["new 2", "new 3"]
+
+
+async def test_a_lost_message_behind_a_gap_of_surviving_ones_hides_no_new_one(scene, monkeypatch):
+    monkeypatch.setattr(recovery, "PAGE_COUNT", 1)
+    client = await scene.connect(limits=ClientLimits(receive_count=2))
+    async with scene.offline():
+        await scene.write(*"abcde")
+        await scene.node.take_snapshot()
+    await until(lambda: client._received._buffered_count == 2)
+    await client.send(scene.group, GROUP, "lost")
+    async with scene.offline():
+        await scene.node.roll_back()
+        await scene.write("new 6", "new 7")
+    assert await scene.texts(7) == [*"abcde", "new 6", "new 7"]
 
 
 async def test_a_sent_message_does_not_come_back_after_an_interrupted_catch_up(scene):
