@@ -103,7 +103,7 @@ def test_screens_and_storages_equal_a_new_device(project: Path, tmp_path: Path, 
         errors.open("w") as stderr,
         subprocess.Popen(
             # Optimizing compilers cost more than they save in contexts that live for a moment.
-            ["node", "--no-opt", "random/main.mjs"],
+            ["node", "--no-opt", "--no-maglev", "random/main.mjs"],
             cwd=project,
             env=variables | addresses([server]),
             stdin=subprocess.PIPE,

@@ -36,6 +36,8 @@ def start_seed(project: Path, config: Config, seed: int) -> int:
     if pid := os.fork():
         return pid
     resource.setrlimit(resource.RLIMIT_CPU, (_CPU_LIMIT_S, _CPU_LIMIT_S))
+    # The process is short-lived.
+    gc.disable()
     status = 1
     with (project / f"{seed}.log").open("w") as log:
         try:

@@ -27,6 +27,8 @@ from wukong.constants import ALL_GRANTS
 _SECRET = "s" * 32
 _NEVER_MS = 10**12
 _SERVER_START_MS = 1_000
+_NODE_OPTIONS = ("--no-opt", "--no-maglev", "--single-threaded", "--max-semi-space-size=64")
+"""Optimizing compilers and helper threads cost more than they save in contexts that live for a moment."""
 
 
 def create_config(folder: Path) -> Config:
@@ -61,8 +63,7 @@ def run_seed(project: Path, config: Config, seed: int, log: IO[str]) -> int:
     }
     with theirs:
         script = subprocess.Popen(
-            # Optimizing compilers cost more than they save in contexts that live for a moment.
-            ["node", "--no-opt", "--max-semi-space-size=64", "--import=./random/virtual/clock.mjs", "random/main.mjs"],
+            ["node", *_NODE_OPTIONS, "--import=./random/virtual/clock.mjs", "random/main.mjs"],
             cwd=project,
             env=os.environ | variables,
             pass_fds=[theirs.fileno()],
