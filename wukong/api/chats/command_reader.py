@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from wukong.api.chats.command_pages import acknowledgeable_count
+from wukong.api.chats.command_spans import Span, missed_spans, spans_of
 from wukong.api.data.slots import Slots
 from wukong.channel.commands import AcknowledgeCommands
 from wukong.channel.messages.messages import message_size_bytes, stored_message
@@ -14,7 +15,6 @@ from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_of_part, text_part
 from wukong.channel.state import State, last_message_id, scan_page
-from wukong.channel.users.missed_commands import Span, missed_spans, spans_of
 from wukong.node.chat_lists import BATCH_CHATS, Chat
 from wukong.protocol.command_cursor import CommandCursor
 from wukong.util.work_queue import TimeSlice
