@@ -3,7 +3,7 @@
  * Its commands take and return JSON, because the page is another context or another process.
  */
 import { BackendError, getSwitches, Refused, setSwitch, WukongClient } from "wukong-im-client";
-import { describeScreen, toChatKey } from "./screen.mjs";
+import { describeScreen, listen, toChatKey } from "./screen.mjs";
 
 /** The user acts on the newest messages, so that actions often concern the same one. */
 const TARGETS_COUNT = 6;
@@ -51,9 +51,8 @@ export class App {
     client.subscribe(() => this.#observe());
     client.on("error", (error) => this.#onError(error));
     if (isListening) {
-      client.on("message", ({ channelId, channelType, messageSeq, messageId }) =>
-        report(JSON.stringify({ type: "received", chat: `${channelType}:${channelId}`, messageSeq, messageId })),
-      );
+      listen(client, (event) => report(JSON.stringify({ type: "received", ...event })));
+      this.#reportStart();
     }
     client.start();
     for (const chat of openChats) {
@@ -69,6 +68,18 @@ export class App {
       this.#reported.add(text);
       this.#report(text);
     }
+  }
+
+  /** The program's start is its first sync, after which its positions have that start. */
+  #reportStart() {
+    const client = this.#client;
+    let hasStarted = false;
+    client.subscribe(() => {
+      if (!hasStarted && client.state === "connected" && "0:start:1" in client.positions) {
+        hasStarted = true;
+        this.#reportOnce({ type: "started" });
+      }
+    });
   }
 
   /** Looks at all that a page could draw at this moment. */

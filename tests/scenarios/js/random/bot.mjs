@@ -1,29 +1,30 @@
-/** A program of the robot that stops, and resumes from its positions. It is a member of all groups for the whole run. */
+/** A program of the robot that stops, and resumes from its positions. */
 import { WukongClient } from "wukong-im-client";
 import { signToken } from "wukong-im-client/backend";
 import { NODES } from "../ways.mjs";
 import { serveBackend } from "./device.mjs";
 import { Dice } from "./dice.mjs";
-import { findDisorder, isMissed } from "./events.mjs";
+import { Events } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
 import { createNetworkGlobals, log } from "./log.mjs";
-import { GROUPS, USERS } from "./world.mjs";
+import { listen } from "./screen.mjs";
+import { call, GROUPS, toFields, USERS } from "./world.mjs";
 
-const UID = "robot";
-const BACKEND = await serveBackend(UID, NODES);
+export const BOT_UID = "robot";
+const BACKEND = await serveBackend(BOT_UID, NODES);
 const network = createNetworkGlobals("bot");
 const { fetch } = globalThis;
 // The bot shares this global with the test's own requests, which stay out of the trace.
 globalThis.fetch = (url, request) => (`${url}`.startsWith(BACKEND) ? network.fetch : fetch)(url, request);
 const dice = new Dice(`${process.env.SEED} bot`);
 const CHATS = [...GROUPS, ...USERS.map((uid) => `1:${uid}`)];
+/** In other seeds, the bot always has the default start, so it must get nothing older. */
+const MAY_START_UNREAD = dice.chance(0.4);
 
 class Bot {
   #client;
   #positions;
-  #received = [];
-  /** Set by the first sync with an installation: the ids of the messages that the bot need not deliver. */
-  #start;
+  #events;
 
   start() {
     this.#client ??= this.#createClient();
@@ -33,13 +34,12 @@ class Bot {
   #createClient() {
     const login = dice.chance(0.3)
       ? { backend: BACKEND }
-      : { url: NODES, token: () => signToken(process.env.WUKONG_SECRET, UID) };
-    const options = { ...login, uid: UID, start: "unread", chatCount: dice.pick([1, 1, 3, undefined]) };
+      : { url: NODES, token: () => signToken(process.env.WUKONG_SECRET, BOT_UID) };
+    const start = MAY_START_UNREAD && dice.chance(0.7) ? "unread" : undefined;
+    const options = { ...login, uid: BOT_UID, start, chatCount: dice.pick([1, 3, undefined, undefined]) };
     log.push(`the bot starts with ${JSON.stringify(options)}`);
     const client = new WukongClient({ ...options, positions: this.#positions, WebSocket: network.WebSocket });
-    client.on("message", ({ channelType, channelId, messageSeq, messageId }) =>
-      this.#received.push({ chat: `${channelType}:${channelId}`, messageSeq, messageId }),
-    );
+    listen(client, (event) => this.#events.add(event));
     client.start();
     return client;
   }
@@ -55,23 +55,29 @@ class Bot {
     return "stop";
   }
 
-  /** Returns a problem for each message that the bot has missed or repeated. */
+  /** Another device of the robot reads a chat. */
+  async readElsewhere(stepDice) {
+    const chat = stepDice.pick(CHATS);
+    const seq = (await ledger.readChannel(chat, BOT_UID)).at(-1)?.message_seq ?? 0;
+    await call(BOT_UID, "read", { ...toFields(chat), seq });
+    return { chat, seq };
+  }
+
+  /** Returns a problem for each message that the bot has missed. The first call comes before all steps. */
   async check() {
+    this.#events ??= new Events(
+      "bot",
+      BOT_UID,
+      MAY_START_UNREAD ? undefined : await ledger.readLastIds(BOT_UID, CHATS),
+    );
     this.start();
-    const chats = await Promise.all(CHATS.map(async (chat) => [chat, await ledger.readChannel(chat, UID)]));
-    if (this.#start?.installation !== ledger.installation) {
+    if (!this.#events.hasStarted) {
       if (this.#client.state !== "connected" || !(await this.#client.refresh())) {
         return ["it has not caught up"];
       }
-      const ids = chats.flatMap(([, rows]) => rows.map((row) => row.message_idstr));
-      this.#start = { installation: ledger.installation, ids: new Set(ids) };
+      this.#events.onStarted();
     }
-    return chats.flatMap(([chat, rows]) => {
-      const received = this.#received.filter((each) => each.chat === chat);
-      const isDue = ({ message_idstr: id }) => !this.#start.ids.has(id) && ledger.isOfPresentData(id);
-      const missed = rows.filter((row) => isDue(row) && isMissed(chat, row.message_idstr, received));
-      return [...findDisorder(chat, received), ...missed.map((row) => `${chat} has not delivered ${row.message_seq}`)];
-    });
+    return [...this.#events.findMissed(CHATS)];
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { ledger } from "./ledger.mjs";
-import { OTHERS, partnerOf, STEADY, USERS } from "./world.mjs";
+import { LIVE_ROOM, OTHERS, partnerOf, STEADY, USERS } from "./world.mjs";
 
 export function createContent({ dice, number }, word = "step") {
   return { type: 1, content: `${word} ${number}`, mention: { uids: [dice.pick([...USERS, "x", "y", "z"])] } };
@@ -41,8 +41,16 @@ const edit = (word) => act("edit", (step) => ({ content: createContent(step, wor
 
 function chooseBlocked({ dice, device }) {
   const uid = dice.pick(["troll", "troll", partnerOf(device.uid)]);
-  ledger.blockedUids.add(uid);
+  ledger.blocks.add(`${device.uid} ${uid}`);
   return { uid };
+}
+
+function deleteChat(step) {
+  // The server refuses to delete a live room.
+  if (step.chat !== LIVE_ROOM) {
+    ledger.deletedChats.add(`${step.device.uid} ${step.chat}`);
+  }
+  return act("deleteChat")(step);
 }
 
 async function changeNetwork({ device, dice }) {
@@ -85,7 +93,7 @@ export const DEVICE_STEPS = {
     markRead: [3, act("markRead")],
     markUnread: [1, act("markUnread")],
     setSwitch: [2, act("setSwitch")],
-    deleteChat: [1, (step) => step.chat !== STEADY && act("deleteChat")(step)],
+    deleteChat: [1, (step) => step.chat !== STEADY && deleteChat(step)],
   },
   reading: {
     open: [5, ({ device, chat }) => device.run("open", { chat })],

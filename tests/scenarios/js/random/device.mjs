@@ -3,6 +3,7 @@ import { createHandler, signToken } from "wukong-im-client/backend";
 import { api } from "../setup.mjs";
 import { GRANTS, NODES } from "../ways.mjs";
 import { Link, listen } from "./environment.mjs";
+import { Events } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
 import { ContextPlatform } from "./platforms.mjs";
 
@@ -26,7 +27,7 @@ export class Device {
   roomBytes;
   /** The storage was full or evicted since the last sync. */
   hasStorageFailed = false;
-  /** Undefined while no page is open. received: its events "message" since `lastSync`. */
+  /** Undefined while no page is open. Its `installation` and `generation` are those of its last sync. */
   page;
   /** `isForwarded`, `firstNode`, and those of App. Change them only while no page is open. */
   settings;
@@ -48,9 +49,9 @@ export class Device {
     return this.settings.options.chatCount;
   }
 
-  /** start: the ledger's `generation`, the last `seqs` of the chats before the page, and its `timeMs`. */
-  async start(openChats = [], start = undefined) {
-    const page = { link: new Link(), received: [], start, lastSync: undefined };
+  /** oldIds: see Events. */
+  async start(openChats = [], oldIds = undefined) {
+    const page = { link: new Link(), events: new Events(this.name, this.uid, oldIds) };
     const options = { ...this.settings.options, ...(await this.#createLogin(page.link)), uid: this.uid };
     this.page = page;
     this.setNetwork(this.network);

@@ -1,58 +1,75 @@
-/** The comparison of a page's events "message" with the history of each chat. */
-import { OWNS_SERVER } from "./environment.mjs";
+/** The comparison of a program's events "message" and "command" with the messages that were sent to its user. */
 import { ledger, readStoredMs } from "./ledger.mjs";
-import { LIVE_ROOM } from "./world.mjs";
+import { members } from "./members.mjs";
+import { GROUPS, LIVE_ROOM } from "./world.mjs";
 
-/** A client learns the server's time from its login, so it may be this much too early. */
-const LOGIN_DELAY_MS = 200;
+/** The events of a page, or of all clients of the bot. Ids order them, because seqs repeat after a restore. */
+export class Events {
+  #name;
+  #uid;
+  #oldIds;
+  /** The program has made its first sync by this time. */
+  #startedMs = Infinity;
+  #ids = new Set();
+  /** By chat, the id of its last message and that of its last command. */
+  #lastIds = new Map();
 
-/** The client catches up in a live room only after it has had a message of that room. received: its events there. */
-function isBeforeLiveRoomCatchUp(chat, messageId, received) {
-  const isEarlier = (each) => ledger.isOfPresentData(each.messageId) && BigInt(each.messageId) < BigInt(messageId);
-  return chat === LIVE_ROOM && !received.some(isEarlier);
-}
+  /** oldIds: the result of the ledger's `readLastIds` before the start. Empty if the program may get older messages. */
+  constructor(name, uid, oldIds = new Map()) {
+    this.#name = name;
+    this.#uid = uid;
+    this.#oldIds = oldIds;
+  }
 
-/** Yields a problem unless each message of other users has come once and in order, and none from before the page. */
-export function* checkEvents({ uid, page, isListening, chatCount }, fresh) {
-  for (const [chat, { messages, firstSeq }] of isListening ? Object.entries(fresh.chats) : []) {
-    const received = page.received.filter((each) => each.chat === chat);
-    const seqs = received.map((each) => each.messageSeq);
-    const hasLeft = ledger.leftGroups.has(`${uid} ${chat}`);
-    const { start } = page;
-    const isBeforeStart = start.generation === ledger.generation && seqs[0] <= start.seqs[chat];
-    // Beyond a limited list, only the time tells old messages from new ones.
-    const mayLookNew =
-      isBeforeStart && chatCount && readStoredMs(received[0].messageId) > start.timeMs - LOGIN_DELAY_MS;
-    // In a cluster, a node that lags may push a message from before the login.
-    if (OWNS_SERVER && !hasLeft && isBeforeStart && !mayLookNew) {
-      yield `${chat} has delivered message ${seqs[0]} from before the start`;
+  get hasStarted() {
+    return this.#startedMs < Infinity;
+  }
+
+  onStarted() {
+    this.#startedMs = Math.min(this.#startedMs, Date.now());
+  }
+
+  /** Takes an event from `listen` in screen.mjs, and notes a fault if it must not come. */
+  add({ chat, isCommand, messageSeq, messageId }) {
+    const source = isCommand ? `${chat} commands` : chat;
+    const id = BigInt(messageId);
+    const fail = (text) => ledger.faults.add(`${this.#name}: ${source} has delivered ${messageSeq} (${id}) ${text}`);
+    if (id <= this.#lastIds.get(source)) {
+      fail(this.#ids.has(messageId) ? "twice" : "after a later one");
     }
-    const { lastSync } = page;
-    if (lastSync?.installation !== ledger.installation) {
-      continue;
+    if (id <= this.#oldIds.get(source)) {
+      fail("from before the start");
     }
-    yield* findDisorder(chat, received);
-    const isSynced = lastSync.generation === ledger.generation;
-    for (const { messageSeq, messageId, fromUid } of hasLeft ? [] : messages) {
-      const isNew = isSynced ? messageSeq > (lastSync.seqs[chat] ?? 0) : ledger.isOfPresentData(messageId);
-      // The user has deleted the messages before `firstSeq`, and all of a chat that is not listed.
-      const isKept = chat === LIVE_ROOM || messageSeq >= firstSeq;
-      const isDue = isNew && isKept && fromUid !== uid && !ledger.blockedUids.has(fromUid);
-      if (isDue && isMissed(chat, messageId, received)) {
-        yield `${chat} has not delivered message ${messageSeq}`;
+    if (members.isMemberAt(this.#uid, chat, readStoredMs(messageId)) === false) {
+      fail("from an absence");
+    }
+    this.#ids.add(messageId);
+    this.#lastIds.set(source, id);
+  }
+
+  /** Yields a problem for each message that is due and has not come. findFirstSeq: of a chat's entry in the list. */
+  *findMissed(chats, findFirstSeq = () => undefined) {
+    for (const chat of chats) {
+      const isDeleted = ledger.deletedChats.has(`${this.#uid} ${chat}`);
+      const firstSeq = isDeleted ? (findFirstSeq(chat) ?? Infinity) : 0;
+      for (const row of ledger.listMessages(chat, this.#uid)) {
+        const isOthers = ledger.findSender(row)?.name !== this.#name;
+        const isBlocked = GROUPS.includes(chat) && ledger.blocks.has(`${this.#uid} ${row.from_uid}`);
+        if (row.message_seq >= firstSeq && isOthers && !isBlocked && this.#lacks(chat, row.message_idstr)) {
+          yield `${chat} has not delivered ${row.message_seq} (${row.message_idstr})`;
+        }
+      }
+      for (const id of ledger.listCommands(chat, this.#uid).filter((each) => this.#lacks(chat, each))) {
+        yield `${chat} has not delivered the command ${id}`;
       }
     }
   }
-}
 
-/** Whether a message that is due has not come. received: the events of its chat. */
-export function isMissed(chat, messageId, received) {
-  return !received.some((each) => each.messageId === messageId) && !isBeforeLiveRoomCatchUp(chat, messageId, received);
-}
-
-/** Yields a problem unless the ids rise. Unlike seqs, they do so across restores and rollbacks too. */
-export function* findDisorder(chat, received) {
-  if (received.some(({ messageId }, index) => BigInt(messageId) <= BigInt(received[index - 1]?.messageId ?? 0))) {
-    yield `${chat} has delivered [${received.map((each) => each.messageSeq)}]`;
+  #lacks(chat, messageId) {
+    const storedMs = readStoredMs(messageId);
+    const isNew = storedMs > this.#startedMs && ledger.isOfPresentData(messageId);
+    const endsWithMembership = chat === LIVE_ROOM || ledger.groupsWithHiddenHistory.has(chat);
+    const isOutOfReach = endsWithMembership && members.mayHaveLeftSince(this.#uid, chat, storedMs);
+    return isNew && members.isMemberAt(this.#uid, chat, storedMs) && !isOutOfReach && !this.#ids.has(messageId);
   }
 }

@@ -1,6 +1,6 @@
 /** The record of what users and bots have written, and the checks that compare it with the pages and the server. */
 import { api } from "../setup.mjs";
-import { allChatsOf, chatsOf, GROUPS, toFields, toStoredFields, USERS } from "./world.mjs";
+import { allChatsOf, GROUPS, toFields, toStoredFields, USERS } from "./world.mjs";
 
 /** A message id has the milliseconds since this time above its lowest 22 bits. */
 const ID_BASE_MS = 1_288_834_974_657;
@@ -30,12 +30,20 @@ class Ledger {
   generation = 0;
   /** The server has made a change since the last sync of which it tells no client. */
   hasSilentChange = false;
-  /** The users who have ever been blocked. */
-  blockedUids = new Set();
-  /** The uid and the chat, for each removal of a user from a group, and for each entry of a denylist. */
-  leftGroups = new Set();
+  /** The two uids of each block that a user has ever asked for. */
+  blocks = new Set();
+  /** The uid and the chat of each deletion that a user has ever asked for. */
+  deletedChats = new Set();
+  /** The groups that have ever hidden their history from new members. */
+  groupsWithHiddenHistory = new Set();
+  /** By channel, the rows of its last read. */
+  #rows = new Map();
+  /** Each stored command, with its `id`, its `chat`, and outside groups the `uid` of its recipient. */
+  #commands = [];
   /** By number, each message that a user has sent, in their order. */
   #messages = new Map();
+  /** By id, the device of each such message that is stored. An erased one has lost its number. */
+  #senders = new Map();
   /** By generation and channel, the last seq that `readChannel` has seen. */
   #lastSeqs = new Map();
   #replacedAtMs = 0;
@@ -65,7 +73,9 @@ class Ledger {
   observe(device, page, { type, ...fields }) {
     const { clientMsgNo, text } = fields;
     if (type === "received") {
-      page.received.push(fields);
+      page.events.add(fields);
+    } else if (type === "started") {
+      page.events.onStarted();
     } else if (type === "warned") {
       this.onWarning(text);
     } else if (type === "failed") {
@@ -88,7 +98,7 @@ class Ledger {
     const channel = toStoredFields(chat, device.uid).channel_id;
     // Only a page that has synced with this installation is sure to know it.
     const { page } = device;
-    const installation = page.lastSync?.installation === this.installation ? this.installation : undefined;
+    const installation = page.installation === this.installation ? this.installation : undefined;
     this.#messages.set(clientMsgNo, { device, page, channel, installation, hasFailed: false, mayBeLost: false });
   }
 
@@ -108,8 +118,8 @@ class Ledger {
 
   /** Returns all messages of a user's chat, and notes them as stored. A step calls this before it deletes some. */
   async readChannel(chat, uid) {
-    // The robot never leaves a group.
-    const reader = { ...toFields(chat), login_uid: GROUPS.includes(chat) ? "robot" : uid };
+    // The troll never leaves a group.
+    const reader = { ...toFields(chat), login_uid: GROUPS.includes(chat) ? "troll" : uid };
     const { messages: rows } = await api.channelMessagesync({ ...reader, limit: 10_000 });
     const channel = toStoredFields(chat, uid).channel_id;
     const key = `${this.generation} ${channel}`;
@@ -120,25 +130,48 @@ class Ledger {
       }
     }
     this.#lastSeqs.set(key, rows.at(-1)?.message_seq ?? 0);
+    this.#rows.set(channel, rows);
     for (const row of rows) {
       this.#onStored(row.payload?.clientMsgNo ?? row.client_msg_no, row);
     }
     return rows;
   }
 
-  /** Returns the last seq of each chat of a user. */
-  async readLastSeqs(uid) {
-    const read = async (chat) => [chat, (await this.readChannel(chat, uid)).at(-1)?.message_seq ?? 0];
-    return Object.fromEntries(await Promise.all(allChatsOf(uid).map(read)));
+  /** Returns the rows of a user's chat as of its last read. */
+  listMessages(chat, uid) {
+    return this.#rows.get(toStoredFields(chat, uid).channel_id) ?? [];
+  }
+
+  /** Returns the device that has sent a row; nothing if the back end has. */
+  findSender(row) {
+    return this.#senders.get(row.message_idstr);
+  }
+
+  onCommand(id, chat, uid) {
+    this.#commands.push({ id, chat, uid });
+  }
+
+  /** Returns the ids of the commands of a user's chat. */
+  listCommands(chat, uid) {
+    return this.#commands.filter((each) => each.chat === chat && (each.uid ?? uid) === uid).map((each) => each.id);
+  }
+
+  /** Returns, by chat, the id of its last message and that of its last command. */
+  async readLastIds(uid, chats) {
+    const read = async (chat) => [
+      [chat, BigInt((await this.readChannel(chat, uid)).at(-1)?.message_idstr ?? 0)],
+      [`${chat} commands`, BigInt(this.listCommands(chat, uid).at(-1) ?? 0)],
+    ];
+    return new Map((await Promise.all(chats.map(read))).flat());
   }
 
   async readAllChannels() {
-    const chats = USERS.flatMap((uid) => chatsOf(uid).map((chat) => [chat, uid]));
+    const chats = USERS.flatMap((uid) => allChatsOf(uid).map((chat) => [chat, uid]));
     const distinct = new Map(chats.map((each) => [toStoredFields(...each).channel_id, each]));
     await Promise.all([...distinct.values()].map((each) => this.readChannel(...each)));
   }
 
-  #onStored(clientMsgNo, { message_seq: seq, payload }) {
+  #onStored(clientMsgNo, { message_seq: seq, message_idstr: id, payload }) {
     const message = this.#messages.get(clientMsgNo);
     if (!message) {
       return;
@@ -151,6 +184,7 @@ class Ledger {
       this.faults.add(`${message.device.name}: ${clientMsgNo} was sent to another installation`);
     }
     message.generation = this.generation;
+    this.#senders.set(id, message.device);
     message.seq = seq;
     message.payload = payload;
   }

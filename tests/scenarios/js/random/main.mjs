@@ -15,7 +15,7 @@ import { OPERATOR_STEPS } from "./operator-steps.mjs";
 import { ChromiumPlatform, ContextPlatform, closeBrowser, MiniProgramPlatform } from "./platforms.mjs";
 import { BACK_END_STEPS, writeDuringOutage } from "./server-steps.mjs";
 import { checkWholeHistory, syncAndCheck } from "./sync.mjs";
-import { chatsOf, createGroups, USERS } from "./world.mjs";
+import { allChatsOf, chatsOf, createGroups, USERS } from "./world.mjs";
 
 const { SEED, WITHOUT = "" } = process.env;
 const ROUNDS_COUNT = 5;
@@ -73,8 +73,9 @@ async function startPage(device, dice) {
     device.settings = drawSettings(dice);
   }
   log.push(`${device.name} starts a page with [${openChats}] and ${JSON.stringify(device.settings)}`);
-  const seqs = OWNS_SERVER && device.isListening ? await ledger.readLastSeqs(device.uid) : {};
-  await device.start(openChats, { generation: ledger.generation, seqs, timeMs: Date.now() });
+  // In a cluster, a node that lags may push a message from before the login.
+  const checksStart = OWNS_SERVER && device.isListening;
+  await device.start(openChats, checksStart ? await ledger.readLastIds(device.uid, allChatsOf(device.uid)) : undefined);
 }
 
 /** busyIndex: half of a round's steps concern this chat, so that they meet. */

@@ -1,9 +1,9 @@
 /** The steps of the operator, in the form of device-steps.mjs. They replace the server's data. */
-import { setTimeout as sleep } from "node:timers/promises";
 import { api } from "../setup.mjs";
 import { person } from "../ways.mjs";
 import { askOperator } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
+import { members } from "./members.mjs";
 import { openStreams, post } from "./server-steps.mjs";
 import { call, chatsOf, createGroups, GROUPS, toFields, USERS } from "./world.mjs";
 
@@ -11,6 +11,8 @@ import { call, chatsOf, createGroups, GROUPS, toFields, USERS } from "./world.mj
 let wayBack;
 /** The result of `readEnds` at the last snapshot. */
 let endsInSnapshot;
+/** The members at the last backup or snapshot. */
+let membersInCopy;
 
 async function whileCutOff(devices, action) {
   for (const device of devices) {
@@ -31,10 +33,10 @@ function replaceData(devices, request, thenWrite) {
     await ledger.readAllChannels();
     await Promise.all(devices.map(request === "roll_back" ? excuseLostChanges : endExcuses));
     ledger.onDataReplaced();
+    members.restore(request === "install" ? undefined : membersInCopy);
     openStreams.clear();
     wayBack = undefined;
-    // The ids in a bot's positions are rounded up to a second.
-    await Promise.all([askOperator(request), sleep(1_000)]);
+    await askOperator(request);
     await thenWrite();
   });
 }
@@ -83,6 +85,7 @@ async function takeSnapshot() {
 async function copyOrReturn(step) {
   const { devices, dice } = step;
   const request = wayBack;
+  membersInCopy = request ? membersInCopy : members.copy();
   if (request) {
     await replaceData(devices, request, async () => {
       for (const chat of chatsOf(step.device.uid)) {

@@ -3,6 +3,14 @@ import { getSwitches } from "wukong-im-client";
 
 export const toChatKey = ({ type, id }) => `${type}:${id}`;
 
+/** Calls the listener with each event "message", and each command of the test's back end. */
+export function listen(client, listener) {
+  const report = ({ channelType, channelId, messageSeq, messageId }, isCommand) =>
+    listener({ chat: `${channelType}:${channelId}`, isCommand, messageSeq, messageId });
+  client.on("message", (message) => report(message, false));
+  client.on("command", (command) => command.content.cmd === "ping" && report(command, true));
+}
+
 const select = (object, names) => Object.fromEntries(names.map((name) => [name, object[name]]));
 
 function describeMessage(message, uid) {

@@ -2,10 +2,11 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { api } from "../setup.mjs";
 import { person } from "../ways.mjs";
-import { bot } from "./bot.mjs";
+import { BOT_UID, bot } from "./bot.mjs";
 import { createContent } from "./device-steps.mjs";
 import { ledger } from "./ledger.mjs";
 import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
+import { members } from "./members.mjs";
 import {
   CHANGING_GROUPS,
   GROUPS,
@@ -35,6 +36,14 @@ export async function post(step, count) {
   const body = { ...sender, payload: createContent(step), header: { red_dot: 1 } };
   await Promise.all(Array.from({ length: count }, () => api.messageSend(body)));
   return { ...sender, count };
+}
+
+async function postCommand({ chat, device }) {
+  const isGroup = GROUPS.includes(chat);
+  const target = isGroup ? toFields(chat) : { ...person(device.uid), from_uid: "robot" };
+  const sent = await api.messageSend({ ...target, payload: { type: 99, cmd: "ping" }, header: { sync_once: 1 } });
+  ledger.onCommand(sent.message_id, ...(isGroup ? [chat] : ["1:robot", device.uid]));
+  return { ...target, id: sent.message_id };
 }
 
 /** A stranger begins a chat with the user, or writes in it again. */
@@ -140,33 +149,47 @@ function changeGroup(route, choose) {
   };
 }
 
-const subscribers = ({ device }) => ({ subscribers: [device.uid] });
 const uids = ({ device }) => ({ uids: [device.uid] });
+const chooseMember = ({ dice, device }) => dice.pick([device.uid, device.uid, BOT_UID]);
+const memberUids = (step) => ({ uids: [chooseMember(step)] });
 
-/** As `changeGroup`, for a route that takes the group out of the user's list. */
-function shutOut(route, choose, chats = CHANGING_GROUPS) {
+/** Returns a step that adds or removes a member. A message often comes right before that, or right after. */
+function changeMember(chats, isAdded) {
   return async (step) => {
-    const chat = step.dice.pick(chats);
-    ledger.leftGroups.add(`${step.device.uid} ${chat}`);
-    await api[route]({ ...toFields(chat), ...choose(step) });
-    return chat;
+    const { dice } = step;
+    const [chat, uid] = [dice.pick(chats), chooseMember(step)];
+    const send = () => api.messageSend({ ...toFields(chat), payload: `near ${step.number}` });
+    // A live room sends no hint to a user who joins it, so a page that it has refused waits for its next message.
+    const needsMessage = isAdded && chat === LIVE_ROOM && uid !== BOT_UID;
+    // A permanent member stays one. The server removes a temporary one who is offline.
+    const isTemporary = isAdded && chat === LIVE_ROOM && dice.chance(0.3);
+    const isMember = isTemporary ? members.isMemberAt(uid, chat, Infinity) || undefined : isAdded;
+    const body = { ...toFields(chat), subscribers: [uid], ...(isTemporary && { temp_subscriber: 1 }) };
+    await (dice.chance(0.4) && send());
+    await members.change(uid, chat, isMember, () => api[`channelSubscriber${isAdded ? "Add" : "Remove"}`](body));
+    await ((dice.chance(0.4) || needsMessage) && send());
+    return body;
   };
 }
 
-/** A live room sends no hint to a user who joins it, so a page that it has refused waits for its next message. */
-async function addViewer(step) {
-  // A permanent member stays one, so only a user who was removed becomes a temporary one.
-  const body = { ...toFields(LIVE_ROOM), ...subscribers(step), temp_subscriber: step.dice.below(2) };
-  await api.channelSubscriberAdd(body);
-  await post({ ...step, chat: LIVE_ROOM }, 1);
-  return body;
-}
-
-function chooseRule({ dice }) {
+async function setRule({ dice }) {
+  const chat = dice.pick(CHANGING_GROUPS);
   const who = dice.pick(["members", "members", "moderators"]);
   const history = dice.pick(["all", "joined"]);
   const edit_seconds = dice.pick([0, null]);
-  return dice.pick([{ history }, { history }, { post: who }, { pin: who }, { mention_all: who }, { edit_seconds }]);
+  const rule = dice.pick([
+    { history },
+    { history },
+    { post: who },
+    { pin: who },
+    { mention_all: who },
+    { edit_seconds },
+  ]);
+  if (rule.history === "joined") {
+    ledger.groupsWithHiddenHistory.add(chat);
+  }
+  await api.channelRules({ ...toFields(chat), ...rule });
+  return { chat, ...rule };
 }
 
 export const BACK_END_STEPS = {
@@ -184,23 +207,27 @@ export const BACK_END_STEPS = {
     replaceDraft: [1, continueStream(replaceDraft)],
     endStream: [3, continueStream(endStream)],
   },
-  bot: { stopOrStartBot: [1, () => bot.stopOrStart()] },
+  commands: { postCommand: [4, postCommand] },
+  bot: {
+    stopOrStartBot: [3, () => bot.stopOrStart()],
+    readAsBot: [1, ({ dice }) => bot.readElsewhere(dice)],
+  },
   members: {
-    removeMember: [1, shutOut("channelSubscriberRemove", subscribers)],
-    addMember: [3, changeGroup("channelSubscriberAdd", subscribers)],
+    removeMember: [2, changeMember(CHANGING_GROUPS, false)],
+    addMember: [4, changeMember(CHANGING_GROUPS, true)],
   },
   viewers: {
-    removeViewer: [0.5, shutOut("channelSubscriberRemove", subscribers, [LIVE_ROOM])],
-    addViewer: [2, addViewer],
+    removeViewer: [0.7, changeMember([LIVE_ROOM], false)],
+    addViewer: [2, changeMember([LIVE_ROOM], true)],
   },
   denylist: {
-    deny: [0.5, shutOut("channelBlacklistAdd", uids)],
-    allow: [2, changeGroup("channelBlacklistRemove", uids)],
+    deny: [1, changeGroup("channelBlacklistAdd", memberUids)],
+    allow: [2, changeGroup("channelBlacklistRemove", memberUids)],
   },
   roles: {
     addModerator: [1, changeGroup("channelModeratorAdd", uids)],
     removeModerator: [0.5, changeGroup("channelModeratorRemove", uids)],
-    setRule: [2, changeGroup("channelRules", chooseRule)],
+    setRule: [2, setRule],
     setData: [0.5, changeGroup("channelData", ({ number }) => ({ data: { number } }))],
     mute: [0.5, changeGroup("userMute", ({ device, dice }) => ({ uid: device.uid, seconds: dice.pick([0, 3_600]) }))],
     unmute: [1, changeGroup("userUnmute", ({ device }) => ({ uid: device.uid }))],

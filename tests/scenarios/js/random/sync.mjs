@@ -3,7 +3,6 @@ import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promi
 import { api } from "../setup.mjs";
 import { bot } from "./bot.mjs";
 import { compareScreens, findUnstored } from "./compare.mjs";
-import { checkEvents } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
 import { log } from "./log.mjs";
 import { readNewDevice } from "./new-device.mjs";
@@ -78,7 +77,8 @@ async function checkScreen(device, chatCount = device.chatCount) {
   await device.run("discardFailed");
   const screen = await device.run("describe");
   const options = { chatCount, excused: device.chatsWithLostChanges };
-  return [...compareScreens(screen, fresh, options), ...checkEvents(device, fresh), ...problems];
+  const missed = device.page.events.findMissed(allChatsOf(device.uid), (chat) => fresh.chats[chat]?.firstSeq);
+  return [...compareScreens(screen, fresh, options), ...missed, ...problems];
 }
 
 async function checkOfflineStart(device) {
@@ -102,19 +102,18 @@ async function checkOfflineStart(device) {
   return problems;
 }
 
-async function noteSync(device) {
-  const { page } = device;
-  const { generation, installation } = ledger;
-  if (page.lastSync?.generation !== generation) {
-    page.lastSync = { generation, installation, seqs: await ledger.readLastSeqs(device.uid) };
-    page.received = [];
-  }
+function noteSync(device) {
+  device.page.installation = ledger.installation;
+  device.page.generation = ledger.generation;
   device.hasStorageFailed = device.roomBytes !== undefined;
+  if (device.isListening && !device.page.events.hasStarted) {
+    throw new Error(`${device.name} has not reported its start`);
+  }
 }
 
-/** A live room that has grown back to its old length needs its next message (docs/javascript.md#after-a-restore). */
+/** Without a listener, a live room that has grown back to its old length needs its next message (docs/javascript.md). */
 async function revealLossInLiveRoom(devices) {
-  if (devices.some(({ page }) => page.start.generation !== ledger.generation)) {
+  if (devices.some(({ page, isListening }) => !isListening && (page.generation ?? 0) !== ledger.generation)) {
     await api.messageSend({ ...toFields(LIVE_ROOM), payload: "after the loss" });
   }
 }
@@ -145,7 +144,7 @@ export async function syncAndCheck(devices) {
   if (differences.length > 0) {
     throw new Error(differences.join("\n"));
   }
-  await Promise.all(devices.map(noteSync));
+  devices.forEach(noteSync);
 }
 
 export async function checkWholeHistory(devices) {
