@@ -36,8 +36,10 @@ class PythonReceiver(Receiver):
     async def start(self, address: str, start: str) -> None:
         uid = self.user.uid
         sync = HttpSyncProvider(self.user.admin, uid) if self.kind == "python-http" else None
-        options = {"calls": self.kind == "python-calls", "sync": sync, "backoff": Backoff(cap_s=0.5), **self._saved}
-        self._client = await connect(address, uid, token=sign_token(SECRET, uid), start=start, **options)
+        options = {"sync": sync, "backoff": Backoff(cap_s=0.5), **self._saved}
+        if self.kind != "python-calls":
+            options["calls"] = False
+        self._client = await connect(address.split(","), uid, token=sign_token(SECRET, uid), start=start, **options)
         self._listener = asyncio.create_task(self._listen())
         await self.wait_until(is_connected=True)
 
@@ -60,15 +62,16 @@ class PythonReceiver(Receiver):
         await self._client.call("read", {"channel_id": channel_id, "channel_type": channel_type})
 
     async def stop(self) -> None:
-        self._saved = {"positions": self._client.positions, "epoch": self._client.epoch}
         await self._client.close()
         await self._listener
+        self._saved = {"positions": self._client.positions, "epoch": self._client.epoch}
 
 
 class JsReceiver(Receiver):
     async def start(self, address: str, start: str) -> None:
         require_programs("node")
-        options = {"uid": self.user.uid, "url": f"ws://{address}", "secret": SECRET, "start": start, **self._saved}
+        urls = [f"ws://{each}" for each in address.split(",")]
+        options = {"uid": self.user.uid, "url": urls, "secret": SECRET, "start": start, **self._saved}
         if self.kind == "js-backend":
             options["api"] = self.user.server.http_url
         command = "node", "--experimental-websocket", "--no-warnings", _SCRIPT, json.dumps(options)
@@ -106,7 +109,7 @@ class JsReceiver(Receiver):
         return [text.partition(" ")[0] for text in await self._run("open", channel_id, channel_type)]
 
     async def stop(self) -> None:
-        self._saved = {"positions": await self._run("positions")}
+        self._saved = {"positions": await self._run("stop")}
         self._node.stdin.close()
         await self._listener
         assert await self._node.wait() == 0

@@ -5,7 +5,7 @@ import { WukongClient } from "../../../sdk/js/wukong-client.js";
 
 const { uid, url, secret, api, start, positions } = JSON.parse(process.argv[2]);
 const login = api
-  ? { backend: createBackend(new WukongApi({ url: api }), uid, { wsUrl: url, tokenSecret: secret }) }
+  ? { backend: createBackend(new WukongApi({ url: api }), uid, { wsUrl: url[0], tokenSecret: secret }) }
   : { url, uid, token: await signToken(secret, uid) };
 const client = new WukongClient({ ...login, start, positions });
 const report = (...fields) => console.log(JSON.stringify(fields));
@@ -23,7 +23,11 @@ const commands = {
     const chat = client.chat(id, type);
     return new Promise((resolve) => chat.subscribe((all) => chat.isLoaded && resolve(all.map(({ text }) => text))));
   },
-  positions: async () => client.positions,
+  async stop() {
+    const saved = client.positions;
+    client.stop();
+    return saved;
+  },
 };
 for await (const line of createInterface({ input: process.stdin })) {
   const [number, name, ...values] = JSON.parse(line);
