@@ -45,3 +45,26 @@ chatTest("a live room does not keep an unread mark, which the server ignores", a
   await world.pass();
   assert.equal(chat.isMarkedUnread, false);
 });
+
+chatTest("a live room stays read after a sync", async (world) => {
+  const { client } = await world.start();
+  const room = createRoom(world);
+  room.post("read");
+  await world.pass();
+  const chat = client.chat("show", LIVE_ROOM);
+  void chat.markRead();
+  await world.pass();
+  room.post("unread");
+  await world.whileDisconnected();
+  assert.equal(chat.unread, 1);
+});
+
+chatTest("a former viewer does not keep the message whose resending the server has acknowledged", async (world) => {
+  createRoom(world).store("again", "ann", { client_msg_no: "first" });
+  const chat = (await world.start()).client.chat("show", LIVE_ROOM);
+  const refuse = () => Promise.reject({ code: 403, message: "no member", data: { code: "channel_not_accessible" } });
+  Object.assign(world.answers, { changes: refuse, history: refuse });
+  void chat.send("again", { clientMsgNo: "first" });
+  await world.pass();
+  assert.deepEqual(chat.messages, []);
+});

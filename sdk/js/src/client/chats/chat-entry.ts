@@ -25,6 +25,7 @@ export class ChatEntry {
   beginSeq: number | undefined;
   #store: MessageStore;
   #changes: OwnChanges;
+  /** The user has sent this message, or has read a live room up to it. */
   #ownSeq = 0;
   /** The messages of blocked users that are newer than the entry. */
   #hiddenSeqs: number[] = [];
@@ -71,6 +72,11 @@ export class ChatEntry {
       const later = this.#hiddenSeqs.filter((each) => each > (this.server?.last_seq ?? 0) && each !== seq);
       this.#hiddenSeqs = [...later, seq].slice(-HIDDEN_LIMIT_COUNT);
     }
+  }
+
+  /** No later entry will have this read position. */
+  onReadWithoutEntry(seq: number): void {
+    this.#ownSeq = Math.max(this.#ownSeq, seq);
   }
 
   clear(): void {
