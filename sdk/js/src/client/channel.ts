@@ -1,6 +1,6 @@
 /** Channel types, and the names of chats in the client and in calls. */
 
-// The channel types of live rooms, which have no entry in the list of chats.
+/** @internal The channel types of live rooms, which have no entry in the list of chats. */
 export { LIVE_TYPES } from "./answers.js";
 
 export const PERSON = 1;
