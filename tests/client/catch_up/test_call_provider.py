@@ -40,8 +40,10 @@ async def test_after_503_a_read_is_repeated_three_times_and_an_acknowledgement_n
     assert names == ["commands", *["history"] * 4]
 
 
-@pytest.mark.parametrize(("code", "error"), [("channel_not_accessible", SyncRefused), ("banned", ApiRefused)])
-async def test_a_former_member_skips_missed_messages_but_a_banned_user_does_not(
+@pytest.mark.parametrize(
+    ("code", "error"), [("channel_not_accessible", SyncRefused), ("banned", ApiRefused), ("not_granted", ApiRefused)]
+)
+async def test_a_refused_chat_skips_missed_messages_but_a_ban_or_a_lost_grant_does_not(
     code: str, error: type[Exception]
 ) -> None:
     provider, _ = refused_with(403, code)

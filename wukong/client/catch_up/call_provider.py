@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from wukong.client.admin_edits import CONFLICTS_LIMIT_COUNT
 from wukong.client.catch_up.bisection import find_first_newer
 from wukong.client.chat_names import history_id
-from wukong.client.connection.calls import Caller
+from wukong.client.connection.calls import CALLS_OFF_CODES, Caller
 from wukong.client.errors import ApiRefused, SyncRefused
 from wukong.client.message import Message, Payload, payload_bytes
 from wukong.client.models import Changed, ChangedResponse, ChangeRowsPage, ChangesPage, MessageRow
@@ -43,8 +43,8 @@ def _final_refusals() -> Iterator[None]:
     try:
         yield
     except ApiRefused as fault:
-        # A ban ends the session and may be lifted, so the positions must stay.
-        if fault.code == "banned":
+        # A ban may be lifted, and a grant given back, so the positions must stay.
+        if fault.code == "banned" or fault.code in CALLS_OFF_CODES:
             raise
         raise SyncRefused(str(fault)) from fault
 
