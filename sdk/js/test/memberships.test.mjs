@@ -172,3 +172,16 @@ chatTest("a client without a listener asks for nothing outside its list", async 
   const calls = await world.callsOf(() => world.whileDisconnected(() => [team.fill(3), team.leave()]));
   assert.deepEqual([calls.sort(), world.calls.some((body) => body.unlisted)], [["blocked", "sync"], false]);
 });
+
+chatTest("an open chat is read again when the user returns while the denylist has them", async (world, team) => {
+  team.fill(2);
+  const { chat } = await world.start({ listens: true, isOpen: true });
+  team.leave();
+  await world.pass();
+  assert.equal(chat.error.code, "channel_not_accessible");
+  world.errors.splice(0);
+  team.rejoin();
+  team.isUnlisted = true;
+  await world.pass();
+  assert.deepEqual([chat.error, chat.messages.length], [undefined, 2]);
+});
