@@ -1,5 +1,5 @@
 import assert from "node:assert/strict";
-import { chatTest, idsOf } from "./chat-world.mjs";
+import { chatTest, idsOf, textsOf } from "./chat-world.mjs";
 
 const LIVE_ROOM = 9;
 
@@ -67,4 +67,21 @@ chatTest("a former viewer does not keep the message whose resending the server h
   void chat.send("again", { clientMsgNo: "first" });
   await world.pass();
   assert.deepEqual(chat.messages, []);
+});
+
+chatTest("a closed live room does not show a lost message that has waited since before a reconnect", async (world) => {
+  const { client } = await world.start();
+  const room = createRoom(world);
+  room.post("kept");
+  // Once the room has a cursor, it reads no message after a reconnect, so its doubt stays.
+  await world.whileDisconnected();
+  await world.whileDisconnected();
+  room.post("lost");
+  await world.whileDisconnected(() => {
+    room.rows.pop();
+    room.store("instead");
+  });
+  room.post("next");
+  await world.pass();
+  assert.deepEqual(textsOf(client.chat("show", LIVE_ROOM)), ["next"]);
 });
