@@ -145,3 +145,15 @@ chatTest("a node of version 0.16 gets no acknowledgement for a page with an unde
   const asking = await start(world, { commands: true });
   assert.deepEqual([asking.names, server.waiting], [["old", "missed", "third"], []]);
 });
+
+chatTest("a command that is pushed before the first sync stays ahead of later ones", async (world) => {
+  const server = serveCommands(world);
+  world.answers.sync = async (answer) => {
+    delete world.answers.sync;
+    const early = server.store("early");
+    world.group("commands").push(early);
+    server.push("later");
+    return { ...answer, last_id: early.message_idstr };
+  };
+  assert.deepEqual((await start(world)).names, ["early", "later"]);
+});
