@@ -221,7 +221,10 @@ async def test_a_program_that_has_discarded_its_positions_starts_anew(scene):
     assert await scene.texts(0) == []
 
 
-async def test_an_epoch_of_version_0_16_gets_new_chats_but_not_the_history_of_rooms(scene):
+async def test_an_epoch_of_version_0_16_gets_new_chats_but_not_the_history_of_unlisted_ones(scene):
+    await scene.admin.create_channel("left", subscribers=[scene.ben])
+    await scene.admin.send_message("left", GROUP, "old")
+    await scene.admin.remove_subscribers("left", GROUP, [scene.ben])
     await scene.admin.create_channel("room", ChannelType.LIVE, subscribers=[scene.ben])
     await scene.admin.send_message("room", ChannelType.LIVE, "old")
     await scene.new_group("new")

@@ -8,6 +8,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Final
 
@@ -25,6 +26,8 @@ log = logging.getLogger("wukong.client")
 # A page of this many commands or bytes may not be the last.
 _PAGE_COUNT: Final = 100
 _FULL_BYTES: Final = 128 * KIB
+# All members get a command at the same moment, and one call acknowledges many.
+ACKNOWLEDGEMENT_DELAYS_S: Final = (2.0, 10.0)
 _SAVED: Final = re.compile(r"/(now|unread)(\d+(?:\.\d+)*)")
 
 
@@ -74,6 +77,25 @@ class CommandFollower:
                 self._buffer.commands_move_cursor = is_complete
                 self._buffer.release_commands()
 
+    async def acknowledge_pushes(self) -> None:
+        """Acknowledge the pushed commands soon after the application has taken them, until the connection ends."""
+        while True:
+            await self._buffer.has_taken_command.wait()
+            await asyncio.sleep(self._recovery.random.uniform(*ACKNOWLEDGEMENT_DELAYS_S))
+            self._buffer.has_taken_command.clear()
+            if self._cursor.last_ids != self._acknowledged_ids:
+                with suppress(SyncRefused):
+                    await self._call()
+
+    async def _call(self) -> list[CommandRow]:
+        """Acknowledge the commands that the application has taken, and return the next page."""
+        cursor = self._cursor
+        body = {"since": str(cursor.since), "after": list(map(str, cursor.last_ids.values()))}
+        switches = {"unread": cursor.wants_unread, "received": cursor.last_ids != self._acknowledged_ids}
+        rows = await self._recovery.call_provider("commands", partial(self._provider.commands, body | switches))
+        self._acknowledged_ids = cursor.last_ids
+        return rows
+
     @property
     def _cursor(self) -> CommandCursor:
         assert self._buffer.command_cursor is not None
@@ -82,11 +104,7 @@ class CommandFollower:
     async def _read_pages(self) -> bool:
         """Hand out the missed commands, and acknowledge them once they are taken. Returns whether all were in reach."""
         while True:
-            cursor = self._cursor
-            body = {"since": str(cursor.since), "after": list(map(str, cursor.last_ids.values()))}
-            switches = {"unread": cursor.wants_unread, "received": cursor.last_ids != self._acknowledged_ids}
-            rows = await self._recovery.call_provider("commands", partial(self._provider.commands, body | switches))
-            self._acknowledged_ids = cursor.last_ids
+            rows = await self._call()
             if not rows or rows[0].acknowledged is None:
                 return await self._read_unacknowledged(rows)
             await self._hand_out(rows, moves_cursor=True)
