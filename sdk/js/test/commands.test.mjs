@@ -68,7 +68,7 @@ chatTest("a page without a listener makes no call for commands, and saves nothin
   assert.deepEqual([server.bodies, Object.keys(client.positions).filter((key) => key.includes("command"))], [[], []]);
 });
 
-chatTest("a pushed command needs no call, and a resumed program continues after it", async (world) => {
+chatTest("a pushed command arrives without a call, and a resumed program continues after it", async (world) => {
   const server = serveCommands(world);
   server.store("old");
   const first = await start(world);
@@ -156,4 +156,31 @@ chatTest("a command that is pushed before the first sync stays ahead of later on
     return { ...answer, last_id: early.message_idstr };
   };
   assert.deepEqual((await start(world)).names, ["early", "later"]);
+});
+
+for (const commands of [false, true]) {
+  chatTest(`one later call acknowledges all pushed commands, with commands: ${commands}`, async (world) => {
+    const server = serveCommands(world);
+    await start(world, { commands });
+    server.bodies = [];
+    server.push("first");
+    await world.pass(3_000);
+    const { message_idstr: lastId } = server.push("second");
+    await world.pass(2_000);
+    assert.deepEqual(server.bodies, []);
+    await world.pass(60_000);
+    assert.deepEqual(
+      server.bodies.map(({ received, after }) => [received, after.at(-1)]),
+      [[true, lastId]],
+    );
+  });
+}
+
+chatTest("a stopped client makes no call for its acknowledgement", async (world) => {
+  const server = serveCommands(world);
+  await start(world);
+  server.push("live");
+  await world.pass(0);
+  await world.stop();
+  assert.deepEqual(await world.callsOf(() => world.pass(10_000)), []);
 });

@@ -159,6 +159,11 @@ export class Timer {
     }, delayMs);
   }
 
+  /** Lets a Node process end before the running timer does. */
+  unref(): void {
+    this.#id?.unref?.();
+  }
+
   stop(): void {
     clearTimeout(this.#id);
     this.#id = undefined;
