@@ -119,7 +119,7 @@ chatTest("a left chat delivers once, also across a resumption, and then costs no
   const calls = await world.callsOf(() => world.whileDisconnected());
   assert.deepEqual([heard.length, heard.at(-1), calls.sort()], [250, "250", ["blocked", "sync"]]);
   assert.deepEqual((await world.start({ listens: true, positions: client.positions })).heard, []);
-  assert.deepEqual((await world.start({ listens: true, start: "unread" })).heard, []);
+  assert.deepEqual((await world.start({ listens: true })).heard, []);
 });
 
 for (const [title, answer] of [
@@ -184,4 +184,47 @@ chatTest("an open chat is read again when the user returns while the denylist ha
   team.isUnlisted = true;
   await world.pass();
   assert.deepEqual([chat.error, chat.messages.length], [undefined, 2]);
+});
+
+/** Fills the three kinds of chats outside the list with three messages, of which the user has read two. */
+function fillUnlisted(world) {
+  const groups = ["left", "denied", "live"].map(world.group, world);
+  const [left, , live] = groups;
+  live.fields.channel_type = 9;
+  for (const group of groups) {
+    group.isUnlisted = true;
+    group.state.read_seq = 2;
+    for (const text of ["read", "read too", `unread ${group.fields.channel_id}`]) {
+      group.store(text);
+    }
+  }
+  left.leave();
+  return live;
+}
+
+for (const [title, positions] of [
+  ["a new program", undefined],
+  ["a program with the positions of version 0.16", { "0:since": 1 }],
+]) {
+  chatTest(`${title} starts with the unread messages outside the list, except in live rooms`, async (world) => {
+    fillUnlisted(world);
+    const options = { listens: true, start: "unread" };
+    const { client, heard } = await world.start({ ...options, positions });
+    assert.deepEqual(heard.sort(), ["unread denied", "unread left"]);
+    assert.deepEqual((await world.start({ ...options, positions: client.positions })).heard, []);
+  });
+}
+
+chatTest("a crash in the first run after version 0.16 repeats no history outside the list", async (world, team) => {
+  team.store("listed");
+  const live = fillUnlisted(world);
+  const options = { listens: true, start: "unread" };
+  world.answers.sync = (page) => ({ ...page, chats: [] });
+  const { positions } = (await world.start({ ...options, positions: { "0:since": 1 } })).client;
+  await world.stop();
+  world.answers = {};
+  live.fill(2);
+  team.state.read_seq = 1;
+  const { heard } = await world.start({ ...options, positions });
+  assert.deepEqual(heard.sort(), ["4", "5", "listed", "unread denied", "unread left"]);
 });

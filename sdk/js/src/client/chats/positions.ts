@@ -4,16 +4,16 @@
  * A chat's key is its type and id. No channel has the type 0, so keys that begin with "0:" hold everything else. All
  * values have at most 31 bits, so that they fit wherever a program stores seqs.
  */
-import { IDS_PER_MS, toFirstId } from "../message.js";
+import { IDS_PER_MS } from "../message.js";
 import type { Mark } from "./checkpoint.js";
 
 /** The key of `DeliveryStart.id`. */
-const START_KEY = "0:start";
+export const START_KEY = "0:start";
 /** After the key of a message id: its digits, in three groups. */
 const GROUP_SUFFIXES = [":1", ":2", ":3"];
 const GROUP_DIGITS_COUNT = 7;
-/** The start as version 0.16 has saved it, in unix seconds. */
-const SINCE_KEY = "0:since";
+/** The key of `DeliveryStart.listStartS`. */
+export const SINCE_KEY = "0:since";
 export const INSTALLATION_KEY = "0:installation";
 /** Before a chat's key: the position as the client has returned it, which shows whether the program has changed it. */
 const SEQ_PREFIX = "0:seq:";
@@ -84,13 +84,4 @@ export function readId(positions: Positions, key: string): string | undefined {
   const groups = GROUP_SUFFIXES.map((suffix) => positions[key + suffix]);
   const digits = groups.map((each) => `${each}`.padStart(GROUP_DIGITS_COUNT, "0")).join("");
   return groups.includes(undefined) ? undefined : digits.replace(/^0+(?=.)/, "");
-}
-
-export function writeStart(id: string): [string, number][] {
-  return writeId(START_KEY, id);
-}
-
-export function readStart(positions: Positions): string | undefined {
-  const since = positions[SINCE_KEY];
-  return readId(positions, START_KEY) ?? (since ? Math.max(toFirstId(since), 0).toFixed() : undefined);
 }
