@@ -1,7 +1,7 @@
 /** The reads that no user waits for. After a failure, a timer repeats whatever is still needed. */
 import type { Answers, Bodies, CallName, Calls } from "./calls.js";
 import { withCode } from "./error-code.js";
-import { isRefusal, Refused, toError } from "./errors.js";
+import { isLockout, isRefusal, Refused, toError } from "./errors.js";
 import type { Emit } from "./events.js";
 import { Backoff, Timer } from "./util.js";
 
@@ -22,12 +22,14 @@ export class Background {
   #calls: Calls;
   #emit: Emit;
   #sync: () => void;
+  #reliesOnReads: () => boolean;
 
-  /** sync: reads all that is needed. */
-  constructor(calls: Calls, emit: Emit, sync: () => void) {
+  /** sync: reads all that is needed. reliesOnReads: whether the program must not skip what it cannot read for now. */
+  constructor(calls: Calls, emit: Emit, sync: () => void, reliesOnReads = () => false) {
     this.#calls = calls;
     this.#emit = emit;
     this.#sync = sync;
+    this.#reliesOnReads = reliesOnReads;
   }
 
   stop(): void {
@@ -47,7 +49,12 @@ export class Background {
     throw withCode(new Refused(0, "stopped"), "offline");
   }
 
-  /** Reports a failed read, and schedules the next attempt unless the read was refused. */
+  /** Whether the client gives up a read that has failed with this error. */
+  isFinal(error: unknown): boolean {
+    return isRefusal(error) && !(isLockout(error) && this.#reliesOnReads());
+  }
+
+  /** Reports a failed read, and schedules the next attempt unless the failure is final. */
   retry(error: unknown): void {
     if (!this.isRunning) {
       return;
@@ -55,7 +62,8 @@ export class Background {
     this.report(error);
     if (isRefusal(error)) {
       this.lastRefusal = error;
-    } else if (!this.timer.isRunning) {
+    }
+    if (!this.isFinal(error) && !this.timer.isRunning) {
       this.timer.start(this.backoff.nextDelayMs(), this.#sync);
     }
   }

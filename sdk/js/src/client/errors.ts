@@ -133,3 +133,10 @@ export function needsUpgrade(error: Error): boolean {
 export function isNotAccessible(error: unknown): boolean {
   return hasStatus(error, 403) && error.code === "channel_not_accessible";
 }
+
+/** @internal Whether a call was refused for a reason that concerns all chats, and that the operator can lift. */
+export function isLockout(error: unknown): boolean {
+  return (
+    hasStatus(error, 403) && ["not_granted", "calls_off", "token_not_checked", "banned"].includes(error.code ?? "")
+  );
+}
