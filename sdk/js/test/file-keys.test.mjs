@@ -238,6 +238,23 @@ keysTest("the mode changes in both directions under a connected client", async (
 
 // -- access
 
+chatTest(
+  "a file in a chat that the user has left arrives as refused, and causes no repeated call",
+  async (world, team) => {
+    const server = makePrivate(world);
+    const { client, chat } = await world.start({ listens: true });
+    const states = [];
+    client.on("message", (message) => states.push(showOf(message)));
+    await world.whileDisconnected(() => [team.store(pictureOf(1)), team.store(pictureOf(2)), team.leave()]);
+    assert.deepEqual([states, server.counts], [["refused", "refused"], []]);
+    for (let count = 0; count < 3; count++) {
+      assert.equal(chat.fileUrl(urlOf(1)), "");
+      await world.pass(60_000);
+    }
+    assert.deepEqual(server.counts, [1]);
+  },
+);
+
 keysTest("a removed member has no keys, and gets new ones after rejoining", async ({ world, team, chat, server }) => {
   Object.assign(world.answers, { history: failWith(403), changes: failWith(403), file_urls: failWith(403) });
   team.isListed = false;
