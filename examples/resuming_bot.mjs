@@ -72,8 +72,10 @@ async function answerWaiting() {
 }
 
 bot.on("message", (message) => {
+  // A message that was edited or streamed after the bot left its chat has the type 0.
+  const hasContent = !message.isRemoved && message.content?.type !== 0;
   // A bot that resumes also receives its earlier answers. Messages that aren't stored have no position.
-  if (message.fromUid !== uid && message.messageSeq > 0 && !message.isRemoved) {
+  if (message.fromUid !== uid && message.messageSeq > 0 && hasContent) {
     waiting.push(message);
     void answerWaiting();
   }
