@@ -85,3 +85,14 @@ chatTest("a closed live room does not show a lost message that has waited since 
   await world.pass();
   assert.deepEqual(textsOf(client.chat("show", LIVE_ROOM)), ["next"]);
 });
+
+chatTest("a closed live room that skips one missed message shows no gap", async (world) => {
+  const { client } = await world.start();
+  const room = createRoom(world);
+  room.post("first");
+  room.post("second");
+  await world.whileDisconnected(() => room.store("missed"));
+  room.post("next");
+  await world.pass();
+  assert.deepEqual(textsOf(client.chat("show", LIVE_ROOM)), ["next"]);
+});
