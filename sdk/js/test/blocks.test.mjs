@@ -222,3 +222,16 @@ for (const [cause, undo] of Object.entries({
     assert.deepEqual(client.blocked, []);
   });
 }
+
+chatTest(
+  "the cut preview of an entry does not keep an opened chat from reading past hidden messages",
+  async (world, team) => {
+    flood(world, team, 0);
+    world.answers.sync = (page) => ({ ...page, chats: page.chats.map((entry) => ({ ...entry, message_cut: true })) });
+    const { chat } = await world.start({ pageCount: 1 });
+    team.post("hidden", "troll");
+    chat.subscribe(() => {});
+    await world.pass();
+    assert.deepEqual(textsOf(chat), ["hello"]);
+  },
+);

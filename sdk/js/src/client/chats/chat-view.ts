@@ -102,10 +102,14 @@ export class ChatView {
     return preview && isWanted(preview) && preview.messageSeq > (stored?.messageSeq ?? 0) ? preview : stored;
   }
 
-  /** Whether hidden messages leave fewer than `count` to show, while the server has older ones within the limit. */
-  needsOlder(count: number): boolean {
+  /**
+   * Whether hidden messages leave fewer than `count` to show, while the server has older ones within the limit.
+   *
+   * preview: also counts, for a chat that shows only its last message.
+   */
+  needsOlder(count: number, preview?: Message): boolean {
     const { messages, firstSeq, hasOlder } = this.#store.newest;
-    const { preview, server } = this.#entry;
+    const { server } = this.#entry;
     const known = preview?.messageSeq === firstSeq - 1 ? [preview, ...messages] : messages;
     const isShort = known.filter(this.isShown).length < Math.min(count, known.length);
     const isWithinSeqs = isShort && hasOlder && firstSeq > Math.max(server?.first_seq ?? 1, this.#lookBackSeq);
