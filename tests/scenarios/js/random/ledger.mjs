@@ -151,6 +151,12 @@ class Ledger {
     this.#commands.push({ id, chat, uid });
   }
 
+  /** Retention keeps only the last `count` commands of a user's chat. */
+  onRetention(chat, uid, count) {
+    const deletedIds = this.listCommands(chat, uid).slice(0, -count);
+    this.#commands = this.#commands.filter((each) => !deletedIds.includes(each.id));
+  }
+
   /** Returns the ids of the commands of a user's chat. */
   listCommands(chat, uid) {
     return this.#commands.filter((each) => each.chat === chat && (each.uid ?? uid) === uid).map((each) => each.id);

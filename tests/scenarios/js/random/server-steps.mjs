@@ -90,6 +90,7 @@ async function applyRetention({ dice, chat, device }) {
   await ledger.readChannel(chat, device.uid);
   await api.retentionSet({ ...fields, count });
   await api.retentionRun(fields);
+  ledger.onRetention(chat, device.uid, count);
   await api.retentionClear(fields);
   return count;
 }
