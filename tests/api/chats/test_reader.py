@@ -82,7 +82,8 @@ OTHER_READERS = {
     "users/conversation_sync.py": "reads only what the user's list has",
     "user_calls/lists/conversations.py": "reads only what the user's list has",
     "user_calls/lists/list_pass.py": "reads only what the user's list has",
-    "user_calls/lists/entries.py": "reads only what the user's list has",
+    "user_calls/lists/entries.py": "reads only what the user's list has, and their last message in other chats",
+    "user_calls/messages/former_members.py": "reads only the times of messages, in a chat that is open",
 }
 
 

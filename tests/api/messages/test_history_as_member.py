@@ -7,7 +7,7 @@ import pytest
 from tests.api.calls import GROUP, Api, create_group, history, send, seqs
 from tests.support.seeds import few_quick, seeds
 from wukong.client import AdminClient
-from wukong.limits import MAX_ABSENCES
+from wukong.limits import MAX_ENDED_PERIODS
 
 AS_MEMBER = {"login_uid": "b", "pull_mode": 1, "as_member": 1}
 
@@ -86,12 +86,12 @@ async def test_a_former_member_does_not_get_a_text_that_was_edited_in_later(api:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("absences_count", "from_absences"), [(MAX_ABSENCES, []), (MAX_ABSENCES + 1, [2])])
-async def test_the_server_remembers_a_limited_number_of_absences(api: Api, absences_count, from_absences) -> None:
+@pytest.mark.parametrize(("absences_count", "first_seq"), [(MAX_ENDED_PERIODS, 1), (MAX_ENDED_PERIODS + 1, 3)])
+async def test_the_server_remembers_a_limited_number_of_memberships(api: Api, absences_count, first_seq) -> None:
     for route in ("add", *("remove", "add") * absences_count):
         await change_membership(api, route)
         await send(api)
-    assert await member_seqs(api) == sorted([*range(1, 2 * absences_count + 2, 2), *from_absences])
+    assert await member_seqs(api) == list(range(first_seq, 2 * absences_count + 2, 2))
 
 
 async def test_as_member_is_rejected_where_it_would_have_no_effect(api: Api) -> None:

@@ -14,7 +14,7 @@ from wukong.channel.schema import row_keys
 from wukong.channel.schema.row_keys import prefix_end
 from wukong.client import AdminClient
 from wukong.constants import EMPTY_PAYLOAD
-from wukong.limits import DAY_MS, HOUR_MS, MAX_ENDED_PERIODS
+from wukong.limits import DAY_MS, HOUR_MS
 
 REFUSED = "channel_not_accessible"
 
@@ -56,12 +56,6 @@ async def test_earlier_memberships_stay_although_another_device_has_read_them(ap
     assert (entry["begin_seq"], entry["absences"], "unlisted" in entry) == (1, [[4, 5], [7, 7]], False)
     pages = [await User(api).in_group("history", **fields) for fields in ({}, {"above": 4, "limit": 2}, {"limit": 1})]
     assert [page.get("absences") for page in pages] == [[[1, 1], [4, 5], [7, 7]], [[5, 5]], None]
-
-
-async def test_too_many_memberships_lose_the_oldest_but_reveal_no_absence(api: Api) -> None:
-    await create_group(api, "a")
-    await play(api, "+m-m" * (MAX_ENDED_PERIODS + 2) + "+")
-    assert await fetch(api) == list(range(5, 2 * MAX_ENDED_PERIODS + 4, 2))
 
 
 @pytest.mark.parametrize("route", ["subscriber_remove", "subscriber_remove_all"])
