@@ -105,10 +105,12 @@ class ListPass:
         return others
 
     def _examine(self, rows: TaggedRows) -> None:
-        (chat, tag, _, _), view, selection = rows, self._entries.view(rows), self._selection
+        chat, tag, head, raw_row = rows
+        view, selection = self._entries.views.build(chat, head, raw_row), self._selection
         if not view.is_listed or (row := view.row) is None:
             self._examine_unlisted(chat, view)
             return
+        self._entries.keep(chat, view, tag)
         known_tag = self._tags_by_prefix.get(tag[:PREFIX_BYTES])
         if known_tag not in (None, tag) and known_tag != self._entries.tag(view.channel, tag, view.last_message):
             known_tag = None
