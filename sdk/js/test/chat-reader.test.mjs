@@ -603,3 +603,30 @@ for (const isEntryLate of [false, true]) {
     assert.equal(client.chat("new", 2).lastMessage.reply.text, isEntryLate ? "" : "edited");
   });
 }
+
+for (const [when, isKnown] of [
+  ["the changes are the first to name it", false],
+  ["a later push has shown that it exists", true],
+]) {
+  chatTest(`a message keeps its reaction if its push comes during the catch-up, and ${when}`, async (world, team) => {
+    team.fill(1);
+    const { chat } = await world.start({ isOpen: true });
+    const reacted = team.fill(101).at(-1);
+    if (isKnown) {
+      team.post("later");
+    }
+    const release = world.hold("history");
+    team.react(reacted, "bob", "x");
+    await world.pass();
+    team.push(reacted);
+    await release();
+    assert.deepEqual(chat.messages[101].reactions, [{ uid: "bob", emoji: "x" }]);
+  });
+}
+
+chatTest("a catch-up that brings all missed messages reads none of them twice", async (world, team) => {
+  const [first] = team.fill(1);
+  await world.start({ isOpen: true });
+  team.fill(101);
+  assert.deepEqual(await world.callsOf(() => team.react(first, "bob", "x")), ["changes", "history", "history"]);
+});
