@@ -190,3 +190,55 @@ chatTest("a listener with another installation's copy gets no event twice throug
   await world.pass();
   assert.deepEqual(heard, ["after the login"]);
 });
+
+/** Starts a listener with a back end and an open chat that has had two events. Later sockets wait for `open`. */
+async function startWithSlowSocket(world, team) {
+  const session = { url: "ws://test", uid: "ann", calls: ["sync"] };
+  const backend = async (name, body) => (name === "session" ? session : structuredClone(world.answer(name, body)));
+  let socket;
+  class WebSocket extends world.socketClass {
+    constructor() {
+      super();
+      socket = this;
+    }
+  }
+  const device = await world.start({ backend, WebSocket, listens: true, isOpen: true });
+  team.post("a");
+  team.post("b");
+  await world.pass();
+  world.isOffline = true;
+  const open = () => {
+    socket.onopen({});
+    return world.pass();
+  };
+  return { ...device, open };
+}
+
+function installAnew(world, team) {
+  world.installation = "second";
+  team.rows = [];
+  team.store("new");
+}
+
+chatTest("a listener that reconnects gets no event through a back end before the login", async (world, team) => {
+  const { client, heard, open } = await startWithSlowSocket(world, team);
+  await world.whileDisconnected(() => installAnew(world, team));
+  await client.refresh();
+  await world.pass();
+  assert.deepEqual(heard, ["a", "b"]);
+  await open();
+  assert.deepEqual(heard, ["a", "b", "new"]);
+});
+
+chatTest("what a back end has read from a new installation does not repeat after the login", async (world, team, t) => {
+  t.mock.method(console, "warn", () => {});
+  const { client, heard, open } = await startWithSlowSocket(world, team);
+  // The connection to the old server still seems open.
+  installAnew(world, team);
+  await client.refresh();
+  await world.pass();
+  assert.deepEqual(heard, ["a", "b", "new"]);
+  await world.whileDisconnected(() => team.store("missed"));
+  await open();
+  assert.deepEqual(heard, ["a", "b", "new", "missed"]);
+});
