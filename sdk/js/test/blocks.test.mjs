@@ -67,6 +67,28 @@ chatTest("the pushes of a blocked user are not unread", async (world, team) => {
   assert.equal(chat.unread, 2);
 });
 
+for (const [change, before, after, unread] of [
+  ["begun", [], ["troll"], 0],
+  ["ended", ["troll"], [], 1],
+]) {
+  chatTest(
+    `a block that has ${change} offline decides whether a push before its read is unread`,
+    async (world, team) => {
+      team.store("hello");
+      team.state.read_seq = 1;
+      world.blocked = before;
+      const { chat } = await world.start();
+      const release = world.hold("blocked");
+      await world.whileDisconnected(() => Object.assign(world, { blocked: after }));
+      team.post("push", "troll");
+      world.answers.sync = (answer) => ({ ...answer, chats: answer.chats.map((each) => ({ ...each, unread })) });
+      await world.pass();
+      await release();
+      assert.equal(chat.unread, unread);
+    },
+  );
+}
+
 chatTest("a blank chat can be marked if all of its unread messages are hidden", async (world, team) => {
   flood(world, team, 800);
   team.state.read_seq = 700;
