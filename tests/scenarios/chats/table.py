@@ -16,7 +16,7 @@ class Limit(NamedTuple):
 
 NO_PROVIDER = Limit("python-reference.md", "Without a provider, the client skips the messages")
 NEVER_LISTED = Limit("channels.md", "Live and temporary channels are listed only for")
-LISTED_ONCE_READ = Limit("channels.md", "The chat is listed only after the user has marked it as read")
+LISTED_ONCE_READ = Limit("channels.md", "a chat with an agent only after the user has marked it as read")
 OWN_ARE_READ = Limit("channels.md", "It also advances when your backend sends a message on the user's behalf.")
 AGENT_IS_LIVE = Limit("channels.md", "An agent has no chat list for these chats, and doesn't catch up")
 AGENT_NAMES_USER = Limit("channels.md", "To reply, the agent must send to `USER@AGENT`")
