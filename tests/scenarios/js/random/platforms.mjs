@@ -198,7 +198,8 @@ export class ChromiumPlatform {
     await this.#tab.goto(this.#origin);
     await this.#tab.evaluate(async (settings) => {
       const storage = bundle.extra.createIndexedDbStorage();
-      globalThis.app = new bundle.App(settings, storage, console.debug);
+      globalThis.report = console.debug;
+      globalThis.app = new bundle.App(settings, storage, (line) => report(line));
       // No user writes a message in the moment that the database takes to open.
       await storage.getAllKeys();
     }, settings);
@@ -212,6 +213,12 @@ export class ChromiumPlatform {
   async leave(lastMessage) {
     await this.#tab.evaluate((lastMessage) => {
       setTimeout(() => {
+        // The console can lose the last lines of a page that is left, such as the failure of a message.
+        const lines = [];
+        globalThis.report = (line) => {
+          lines.push(line);
+          sessionStorage.setItem("reports", JSON.stringify(lines));
+        };
         if (lastMessage) {
           app.send(lastMessage);
         }
@@ -219,6 +226,14 @@ export class ChromiumPlatform {
       });
     }, lastMessage);
     await this.#tab.waitForURL("**/elsewhere");
+    const reports = await this.#tab.evaluate(() => {
+      const text = sessionStorage.getItem("reports");
+      sessionStorage.removeItem("reports");
+      return text;
+    });
+    for (const line of JSON.parse(reports ?? "[]")) {
+      this.#report(line);
+    }
   }
 
   async evict() {
