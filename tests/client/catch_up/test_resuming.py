@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import time
 
 import pytest
 
@@ -11,6 +12,7 @@ from tests.support.released import released_program
 from tests.support.server import ServerProcess
 from tests.support.waiting import until
 from wukong.api.user_calls.lists import entries
+from wukong.channel.messages import sending
 from wukong.client import ChannelType, ClientLimits, State, connect, sign_token
 from wukong.client.catch_up import chat_list, recovery
 
@@ -140,6 +142,21 @@ async def test_saved_positions_survive_a_rollback_even_if_the_next_run_ends_at_o
     messages = await scene.take(len(new))
     assert sorted(((each.channel_id, each.text) for each in messages), key=lambda each: counts[each[0]]) == new
     assert await scene.texts(0) == []
+
+
+@pytest.mark.parametrize("kind", [GROUP, ChannelType.LIVE])
+async def test_a_new_message_arrives_although_a_lost_one_had_its_seq_and_its_second(scene, monkeypatch, kind):
+    # This second doesn't end during the test.
+    second = int(time.time()) + 3_600
+    monkeypatch.setattr(sending, "_timestamp", lambda state, last_s: second)
+    await scene.admin.create_channel("chat", kind, subscribers=[scene.ben])
+    await scene.node.take_snapshot()
+    await scene.admin.send_message("chat", kind, "lost")
+    await scene.connect()
+    async with scene.offline():
+        await scene.node.roll_back()
+        await scene.admin.send_message("chat", kind, "new")
+    assert await scene.texts(1) == ["new"]
 
 
 async def test_lost_messages_that_the_loop_takes_late_do_not_move_the_position(scene):
