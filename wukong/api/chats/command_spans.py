@@ -26,7 +26,7 @@ class Span(NamedTuple):
 
     seqs: range
     is_named: bool
-    """It stands for those that name the user as a recipient, and not for those to all members."""
+    """The span has the command messages that name the user as a recipient, and not those to all members."""
     is_acknowledged: bool
     is_imported: bool = False
     """Their ids can be in any order."""
