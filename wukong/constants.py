@@ -52,6 +52,7 @@ class ChannelType(IntEnum):
     VISITORS = 10
     AGENT = 11
     AGENT_GROUP = 12
+    THREAD = 13
 
 
 PERSON: Final = int(ChannelType.PERSON)
@@ -66,6 +67,8 @@ LIVE: Final = int(ChannelType.LIVE)
 VISITORS: Final = int(ChannelType.VISITORS)
 AGENT: Final = int(ChannelType.AGENT)
 AGENT_GROUP: Final = int(ChannelType.AGENT_GROUP)
+THREAD: Final = int(ChannelType.THREAD)
+TYPES_WITH_THREADS: Final = (PERSON, GROUP, AGENT_GROUP)
 
 OPEN_CHANNEL_TYPES: Final = (CUSTOMER_SERVICE, INFO, AGENT)
 """As in WuKongIM, a user can send to these without being added, and no denylist or block stops them."""

@@ -12,10 +12,10 @@ from tests.channel.model_state import (
 )
 from tests.channel.model_users import Users
 from wukong.channel import commands
-from wukong.channel.messages.messages import timestamp_of_id
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import LIST_BUSY, Reply
 from wukong.channel.schema.row_keys import channel_part
+from wukong.channel.state import timestamp_of_id
 from wukong.channel.users import forgetting, presence
 
 

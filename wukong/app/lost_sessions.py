@@ -13,11 +13,11 @@ from operator import itemgetter
 from typing import Final, NamedTuple
 
 from wukong.channel.commands import RecordAckPosition
-from wukong.channel.messages.messages import stored_message, timestamp_of_id
+from wukong.channel.messages.messages import stored_message
 from wukong.channel.schema.formats import ACK_POSITIONS_FORMAT
 from wukong.channel.schema.row_keys import channel_of_part, session_key
 from wukong.channel.schema.rows import decode_session
-from wukong.channel.state import last_message_id
+from wukong.channel.state import last_message_id, timestamp_of_id
 from wukong.channel.users.ack_positions import AckPosition, ended_positions
 from wukong.dispatch.dispatcher import Dispatcher
 from wukong.dispatch.session_registry import LocalSession

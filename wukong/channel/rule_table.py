@@ -55,6 +55,7 @@ from wukong.channel.users import (
     presence,
     reminders,
     reports,
+    thread_marks,
     upload_quota,
 )
 from wukong.limits import KIB

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import msgspec
 
 from wukong.channel.schema.effects import EventPush, FanOut
-from wukong.channel.schema.ids import ChannelId, implicit_members, peer_of, split_pair
+from wukong.channel.schema.ids import ChannelId, implicit_members, peer_of, shown_id, split_pair
 from wukong.constants import AGENT, CMD_SUFFIX, GROUP, NO_PERSIST, PERSON, RED_DOT, SYNC_ONCE, SYSTEM_UID
 
 _PUSHED_FLAGS = NO_PERSIST | RED_DOT | SYNC_ONCE
@@ -39,6 +39,8 @@ def recv_fields_for_others(effect: FanOut, *, follows_v3: bool = False) -> tuple
         return from_uid, from_uid, flags
     if channel.type == AGENT:
         return from_uid, split_pair(channel.id)[1], flags
+    if effect.reach is not None and (parent := effect.reach.parent).type == PERSON:
+        return from_uid, shown_id(channel, peer_of(parent.id, message.from_uid)), flags
     if message.recipients is not None and effect.is_cmd and not follows_v3:
         return from_uid, channel.id + CMD_SUFFIX, flags
     return from_uid, channel.id, flags
@@ -50,6 +52,8 @@ def recv_fields_for_sender(effect: FanOut, *, follows_v3: bool = False) -> tuple
     if effect.channel.type == PERSON:
         peer = peer_of(effect.channel.id, effect.message.from_uid)
         channel_id = from_uid if peer == effect.message.from_uid else peer
+    elif effect.reach is not None:
+        channel_id = shown_id(effect.channel, effect.message.from_uid)
     return from_uid, channel_id, flags & ~RED_DOT
 
 

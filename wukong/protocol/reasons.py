@@ -66,7 +66,7 @@ _REFUSALS: dict[int, str] = {
     ReasonCode.NOT_IN_WHITELIST: "the channel has an allowlist, and the sender is not on it",
     ReasonCode.BAN: "the channel is banned",
     ReasonCode.NOT_SUPPORT_CHANNEL_TYPE: (
-        "clients may not send to this channel type (wukong.clientChannelTypes), or it is a thread or agent group"
+        "clients may not send to this channel type (wukong.clientChannelTypes), or the server does not have it yet"
     ),
     ReasonCode.DISBAND: "the channel was disbanded",
     ReasonCode.SEND_BAN: "the channel or the sender is muted (send_ban is set)",

@@ -2,9 +2,9 @@
 
 from typing import Final
 
-from wukong.channel.messages.messages import timestamp_of_id
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
+from wukong.channel.state import timestamp_of_id
 from wukong.limits import SECOND_MS
 from wukong.search.messages import LAST
 

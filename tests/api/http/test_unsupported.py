@@ -1,4 +1,4 @@
-"""The fields, routes and channels of WuKongIM v3's threads and agent groups are refused, and never ignored."""
+"""The fields, routes and channels of WuKongIM v3's agent groups are refused, and never ignored."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -18,9 +18,8 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.rows import Settings
 from wukong.protocol.reasons import ReasonCode
 
-REFUSAL = "Wukong does not support threads and agent groups"
-THREAD = {"channel_id": "t1/2/77/Zw", "channel_type": 13}
-OWN_TYPES = [{"channel_id": "g", "channel_type": 12}, {"channel_id": "g", "channel_type": 13}]
+REFUSAL = "Wukong does not support agent groups"
+AGENT_GROUP = {"channel_id": "g", "channel_type": 12}
 MESSAGE = {"from_uid": "a", "payload": PAYLOAD}
 FINISH = {"client_msg_no": "n", "event_id": "e", "event_type": "stream.finish"}
 AS_OPERATOR = {"X-Wukong-Api-Version": "2"}
@@ -48,8 +47,7 @@ async def hint_of_refusal(api: Api, path: str, body: Any, method: str = "POST", 
 @pytest.mark.parametrize(
     ("path", "body", "name", "value"),
     [
-        ("/message/send", MESSAGE, "thread_root_message_id", "77"),
-        ("/message/send", MESSAGE, "Thread_Root_Message_ID", 77),
+        ("/message/send", MESSAGE, "Agent_Routing", {"wake_all": True}),
         ("/message/send", MESSAGE, "agent_routing", {"wake_uids": ["b"], "wake_all": False}),
         ("/message/event", FINISH, "wake_uids", ["b"]),
         ("/message/event", FINISH, "wake_all", True),
@@ -70,18 +68,17 @@ async def test_a_field_is_refused_before_anything_changes(
 @pytest.mark.parametrize("empty", [None, "", [], {}, False, {"wake_uids": [], "trace_id": "", "hop_depth": 0}])
 async def test_empty_fields_of_a_typed_backend_pass(api: Api, empty: Any) -> None:
     await api.post("/channel", GROUP | {"member_specs": empty, "agent_group_policy": empty})
-    sent = await api.post("/message/send", GROUP | MESSAGE | {"thread_root_message_id": empty, "agent_routing": empty})
+    sent = await api.post("/message/send", GROUP | MESSAGE | {"agent_routing": empty})
     assert sent["message_seq"] == 1
 
 
 async def test_their_routes_are_refused(api: Api) -> None:
-    assert "replies" in await hint_of_refusal(api, "/channel/thread/summaries", GROUP)
     assert "type 2" in await hint_of_refusal(api, "/channel/member_attributes", GROUP)
     assert "type 2" in await hint_of_refusal(api, "/channel/members?channel_id=g&channel_type=12", None, "GET")
 
 
-async def test_their_channels_are_refused_but_version_2_keeps_both_types_for_apps(api: Api, version: int) -> None:
-    for channel in [THREAD, *OWN_TYPES] if version == 3 else [THREAD]:
+async def test_their_channels_are_refused_but_version_2_keeps_the_type_for_apps(api: Api, version: int) -> None:
+    for channel in [AGENT_GROUP] if version == 3 else []:
         for path, body in {
             "/channel": {"subscribers": ["a"]},
             "/channel/subscriber_add": {"subscribers": ["a"]},
@@ -96,13 +93,13 @@ async def test_their_channels_are_refused_but_version_2_keeps_both_types_for_app
             api, "/channel/whitelist?channel_id={channel_id}&channel_type={channel_type}".format(**channel), None, "GET"
         )
         await hint_of_refusal(api, "/message/send", channel | MESSAGE, **AS_OPERATOR)
-    for channel in OWN_TYPES if version == 2 else []:
+    for channel in [AGENT_GROUP] if version == 2 else []:
         await api.post("/channel", channel | {"subscribers": ["a"]})
         assert (await api.post("/message/send", channel | MESSAGE))["message_seq"] == 1
 
 
-@pytest.mark.parametrize("channel", [THREAD, OWN_TYPES[0]])
-async def test_operators_read_erase_and_delete_what_is_stored(api: Api, channel: dict[str, Any]) -> None:
+async def test_operators_read_erase_and_delete_what_is_stored(api: Api) -> None:
+    channel = AGENT_GROUP
     stored = ChannelId(channel["channel_type"], channel["channel_id"])
     await api.stack.use_cases.slots.execute(stored.id, SendMessage(stored, False, "a", b"hi", "n", trusted=True))
 
@@ -128,8 +125,7 @@ async def test_a_client_cannot_send_to_them(tmp_path: Path, version: int) -> Non
             await api.post("/user/systemuids_add", {"uids": ["ann"]})
         own = ReasonCode.SUCCESS if version == 2 else ReasonCode.NOT_SUPPORT_CHANNEL_TYPE
         client = await Client("ann", Kind.WS).open("127.0.0.1", services.ws_port)
-        for channel, reason in zip([THREAD, *OWN_TYPES], [ReasonCode.NOT_SUPPORT_CHANNEL_TYPE, own, own], strict=True):
-            assert (await client.send(channel["channel_id"], b"hi", kind=channel["channel_type"])).reason_code == reason
+        assert (await client.send("g", b"hi", kind=12)).reason_code == own
         await client.close()
     finally:
         await server.stop()

@@ -9,11 +9,11 @@ from itertools import batched
 from typing import Any, Final
 
 from wukong.api.data.channel_names import is_in_use
-from wukong.api.data.slots import Slots, check_id
+from wukong.api.data.slots import Slots, check_id, thread_refusal
 from wukong.api.http.hints import PARSED_LIMIT_BYTES, describe_stray_blank, read_fields
 from wukong.api.http.request import refuse_if
 from wukong.channel.permissions import WITHOUT_CHANNEL_FLAGS, checks_senders_as_v3
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, thread_of
 from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import AGENT, GROUP, PERSON, TEMP, ChannelType
 from wukong.errors import RequestRefused
@@ -88,6 +88,8 @@ async def check_flags(body: Any, data: bytes) -> str:
     """Check a request that only sets a channel's flags. Back ends may send it the same body as to /channel."""
     if not _lists_users(fields := read_fields(data)):
         return ""
+    if thread_of(body.channel) is not None:
+        raise thread_refusal()
     refuse_if(fields.keys().isdisjoint(_FLAGS), f"this endpoint only sets flags; {_CHANGE_MEMBERS}")
     return f"The listed users were ignored; {_CHANGE_MEMBERS}."
 

@@ -9,13 +9,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from wukong.channel.messages.messages import imported_seq, stored_message, timestamp_of_id
+from wukong.channel.messages.messages import imported_seq, stored_message
 from wukong.channel.messages.views.visibility import visibility_of
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import implicit_members
 from wukong.channel.schema.row_keys import channel_of_part
 from wukong.channel.schema.rows import Head, UserRow
-from wukong.channel.state import State
+from wukong.channel.state import State, timestamp_of_id
 from wukong.channel.users.command_messages import first_named_command, memberships, recent_named_seqs
 from wukong.limits import ACKNOWLEDGED_COMMAND_MS
 from wukong.protocol.command_cursor import CommandCursor

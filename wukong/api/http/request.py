@@ -18,6 +18,10 @@ HEAD = "HEAD"
 POST = "POST"
 
 BAD_FORMAT = "数据格式有误！"
+BAD_CHANNEL_ID = "频道ID不合法！"
+NO_THREAD_ID = (
+    "Type 13 needs the `thread_channel_id` of a reply. To reply, send the chat with `thread_root_message_id`."
+)
 CHANNEL_ID_MISSING = "channel_id不能为空！"
 CHANNEL_TYPE_ZERO = "频道类型不能为0！"
 

@@ -11,7 +11,7 @@ from wukong.channel.schema.formats import MEMBER_PERIODS_FORMAT
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import read_channel_part, seq_part
 from wukong.channel.schema.rows import Head, Period, UserRow
-from wukong.channel.state import State, last_message_id
+from wukong.channel.state import State, last_message_id, timestamp_of_id
 from wukong.limits import FORMER_MEMBER_MS, MAX_ENDED_PERIODS, SECOND_MS
 
 _KEY_START_BYTES: Final = len(row_keys.FORMER_MEMBER_QUEUE + seq_part(0))
@@ -27,14 +27,19 @@ def end_period(state: State, head: Head, row: UserRow) -> None:
     """Record in a member's row that they leave now."""
     if state.settings.format >= MEMBER_PERIODS_FORMAT:
         ids = row.joined_id, max(0, last_message_id(state))
-        joined, times = row.intervals[-1], (max(head.last_ts, head.cmd_ts), head.last_ts)
-        ended = Period(joined.from_seq, head.last_seq, *ids, *times, joined.from_cmd, head.cmd_seq)
+        joined, times = row.intervals[-1], (max(head.last_ts, head.cmd_ts, second_of_id(head.reply_id)), head.last_ts)
+        ended = Period(joined.from_seq, head.last_seq, *ids, *times, joined.from_cmd, head.cmd_seq, head.reply_id)
         row.periods = (*row.periods[1 - MAX_ENDED_PERIODS :], ended)
 
 
 def is_recent(timestamp: int, now_ms: int) -> bool:
     """Whether a former member may still fetch a message of this time."""
     return now_ms < (timestamp + 1) * SECOND_MS + FORMER_MEMBER_MS
+
+
+def second_of_id(message_id: int) -> int:
+    """The time at which a message id was assigned, in seconds. 0 for the id 0."""
+    return message_id and timestamp_of_id(message_id) // SECOND_MS
 
 
 def needs_index(state: State, row: UserRow) -> bool:

@@ -47,11 +47,6 @@ def update_first_named_command(state: State, part: bytes, uid: str, seq: int) ->
         state.delete(waiting_key(part, uid))
 
 
-def timestamp_of_id(message_id: int) -> int:
-    """Milliseconds since 1970 at which a message id was assigned."""
-    return (message_id >> 22) + MESSAGE_ID_BASE_MS
-
-
 def stored_message(state: State, part: bytes, is_cmd: bool, seq: int) -> Message | None:
     """Read a channel's message or command message by its seq, even if erased or recalled. None if there is none."""
     row = state.get((row_keys.CMD_MESSAGE if is_cmd else row_keys.MESSAGE) + part + seq_part(seq))

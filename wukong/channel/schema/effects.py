@@ -95,6 +95,15 @@ def decode_messages(rows: list[bytes]) -> Iterator[Message]:
     return map(decode_message if max(rows)[0] >= _CHANGED_HEADER else _decode_unchanged, rows)
 
 
+class ThreadReach(msgspec.Struct, frozen=True, gc=False):
+    """Who gets the replies of a thread: the members of its parent, unless the root does not exist for them."""
+
+    parent: ChannelId
+    joined_before_seq: int = 0
+    """If set, only the members who have joined before this message of the parent."""
+    hidden_uids: tuple[str, ...] = ()
+
+
 class FanOut(msgspec.Struct, frozen=True, gc=False):
     """Effect: push a message to message.recipients, or to the channel's members at this position of the log.
 
@@ -105,6 +114,8 @@ class FanOut(msgspec.Struct, frozen=True, gc=False):
     message: Message
     node: int
     session: int
+    reach: ThreadReach | None = None
+    """Set for a reply."""
 
 
 class EventPush(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
@@ -143,6 +154,8 @@ class MembersChanged(msgspec.Struct, frozen=True, gc=False):
     removed: list[str]
     cleared: bool = False
     """All other members have left as well."""
+    last_seq: int = 0
+    """The channel's last message before the users were added."""
 
 
 class ChatChanged(msgspec.Struct, frozen=True, gc=False):

@@ -20,14 +20,20 @@ A SEND may also use the first two rows, and pushes with apiVersion 3 use the sec
 own uid, so it has to reply to the stored id. The Python SDK converts in client/chat_names.py.
 
 (1) As in WuKongIM, the history has the second uid of the stored id in the system account's own messages.
+
+A thread's id contains that of its parent, in the first or second spelling.
 """
 
+import re
+from base64 import urlsafe_b64decode, urlsafe_b64encode
+from functools import lru_cache
+from typing import Final, NamedTuple
 from zlib import crc32
 
 import msgspec
 
 from wukong.channel.schema.field_types import Byte, StoredId
-from wukong.constants import AGENT, CUSTOMER_SERVICE, PERSON, SYSTEM_UID, VISITORS
+from wukong.constants import AGENT, CUSTOMER_SERVICE, PERSON, SYSTEM_UID, THREAD, VISITORS
 from wukong.util.printable import has_control_characters
 
 
@@ -36,6 +42,74 @@ class ChannelId(msgspec.Struct, frozen=True, array_like=True, gc=False, order=Tr
 
     type: Byte
     id: StoredId
+
+
+class Thread(NamedTuple):
+    """The parts of a thread's id: its chat, and the id of the message that it answers."""
+
+    parent: ChannelId
+    root_id: int
+
+    @property
+    def id(self) -> str:
+        name = urlsafe_b64encode(self.parent.id.encode()).decode().rstrip("=")
+        return f"{_THREAD_START}{self.parent.type}/{self.root_id}/{name}"
+
+    @property
+    def channel(self) -> ChannelId:
+        return ChannelId(THREAD, self.id)
+
+    def with_parent_id(self, parent_id: str) -> ChannelId:
+        """The thread under another spelling of its parent."""
+        return Thread(ChannelId(self.parent.type, parent_id), self.root_id).channel
+
+
+_THREAD_START: Final = "t1/"
+_THREAD_ID: Final = re.compile(r"t1/(1|2|12)/([1-9][0-9]{0,18})/([A-Za-z0-9_-]{2,})")
+_CACHED_ID_CHARS: Final = 256
+
+
+def _parse_thread(text: str) -> Thread | None:
+    if (match := _THREAD_ID.fullmatch(text)) is None:
+        return None
+    try:
+        thread = Thread(ChannelId(int(match[1]), urlsafe_b64decode(match[3] + "==").decode()), int(match[2]))
+    except ValueError:
+        return None
+    # A thread has one spelling, and its slot depends on no further parent.
+    return thread if thread.id == text and not _THREAD_ID.fullmatch(thread.parent.id) else None
+
+
+_parse_short_thread: Final = lru_cache(maxsize=4_096)(_parse_thread)
+
+
+def _thread_named(text: str) -> Thread | None:
+    return _parse_short_thread(text) if len(text) <= _CACHED_ID_CHARS else _parse_thread(text)
+
+
+def thread_of(channel: ChannelId) -> Thread | None:
+    """The parts of a thread's id. None for all other channels, also those of type 13 with another kind of id."""
+    return _thread_named(channel.id) if channel.type == THREAD else None
+
+
+def thread_of_pair(channel_id: str, channel_type: int) -> Thread | None:
+    """The parts of an id, if it is that of a thread in a chat of two."""
+    thread = _thread_named(channel_id) if channel_type == THREAD else None
+    return thread if thread is not None and thread.parent.type == PERSON else None
+
+
+def home_of(channel: ChannelId) -> ChannelId:
+    """The channel that has the members, lists and rules of this one: a thread's parent, or else itself."""
+    return channel if channel.type != THREAD or (thread := _thread_named(channel.id)) is None else thread.parent
+
+
+def is_thread_of_others(channel_id: str, channel_type: int, uid: str) -> bool:
+    """Whether a user names a thread in a chat of two that can't be theirs."""
+    if (thread := thread_of_pair(channel_id, channel_type)) is None:
+        return False
+    uids = thread.parent.id.split("@")
+    is_own = len(uids) == 1 or (len(uids) == 2 and uid in uids)
+    return not is_own or not all(uids) or has_reserved_characters("".join((uid, *uids)))
 
 
 def has_reserved_characters(text: str) -> bool:
@@ -71,6 +145,9 @@ def stored_channel(channel_id: str, channel_type: int, uid: str) -> ChannelId:
         return ChannelId(PERSON, person_id(uid, channel_id))
     if channel_type == AGENT:
         return ChannelId(AGENT, f"{uid}@{channel_id}")
+    if channel_type == THREAD and (thread := thread_of_pair(channel_id, channel_type)) is not None:
+        name = thread.parent.id
+        return thread.with_parent_id(person_id(*(split_pair(name) if "@" in name else (uid, name))))
     return ChannelId(channel_type, channel_id)
 
 
@@ -96,6 +173,8 @@ def sorted_channel(channel_id: str, channel_type: int) -> ChannelId:
     """Convert a stored id from outside, which may have the users of a one-to-one chat in either order."""
     if channel_type == PERSON and "@" in channel_id:
         return ChannelId(PERSON, person_id(*split_pair(channel_id)))
+    if (thread := thread_of_pair(channel_id, channel_type)) is not None:
+        return thread.with_parent_id(sorted_channel(thread.parent.id, PERSON).id)
     return ChannelId(channel_type, channel_id)
 
 
@@ -105,6 +184,8 @@ def shown_id(channel: ChannelId, uid: str) -> str:
         return peer_of(channel.id, uid)
     if channel.type == AGENT:
         return split_pair(channel.id)[1]
+    if channel.type == THREAD and (thread := thread_of_pair(channel.id, channel.type)) is not None:
+        return thread.with_parent_id(peer_of(thread.parent.id, uid)).id
     return channel.id
 
 
@@ -122,5 +203,9 @@ def implicit_members(channel: ChannelId) -> tuple[str, ...]:
 
 
 def slot_of(routing_key: str, slot_count: int) -> int:
-    """Number of the slot (shard) that owns a channel's stored id or a uid."""
+    """Number of the slot (shard) that owns a channel's stored id or a uid. A thread is in its parent's slot."""
+    if slot_count == 1:
+        return 0
+    if routing_key.startswith(_THREAD_START) and (thread := _thread_named(routing_key)) is not None:
+        routing_key = thread.parent.id
     return crc32(routing_key.encode()) % slot_count

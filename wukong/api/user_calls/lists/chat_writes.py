@@ -30,6 +30,9 @@ class SetChatFields(ChatFields, kw_only=True):
 async def read(call: Call, fields: MarkFields) -> Ok:
     refuse_if_restored(call.slots, None if fields.epoch is None else read_decimal(fields.epoch, "epoch"))
     channel = call.channel_of(fields)
+    if fields.thread_root_message_id:
+        await call.chats.conversations.mark_thread(channel, call.actor, seq=fields.seq)
+        return OK
     head = call.slots.local_head(channel)
     is_small = head is None or head.members <= SMALL_CHAT_COUNT
     await call.chats.conversations.mark_read(channel, call.actor, seq=fields.seq, notify=is_small)

@@ -13,6 +13,7 @@ from wukong.api.user_calls.answers import (
     LAST_SEQ,
     MESSAGES_LIMIT_COUNT,
     AnswerList,
+    in_parent,
     page_limit_bytes,
     shape_for_user,
     with_text_ids,
@@ -129,7 +130,9 @@ async def _add_updates(
                 # Complete, because a message that was deleted and restored has lost its reactions without a trace.
                 shape = shape_for_user(call.slots, channel, message, call.uid, extras)
             elif message.version:
-                shape = with_text_ids(shape_message(channel, message, call.slots.settings))
+                shape = with_text_ids(
+                    in_parent(shape_message(channel, message, call.slots.settings), channel, call.uid)
+                )
                 shape = replace(shape, message_seq=str(message.message_seq))
             else:
                 await page.pause()

@@ -8,7 +8,7 @@ import msgspec
 from wukong.api.chats.command_reader import CommandReader
 from wukong.api.user_calls.answers import ANSWER_LIMIT_BYTES, MESSAGES_LIMIT_COUNT, AnswerList, with_text_ids
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.fields import Fields, Switch
+from wukong.api.user_calls.fields import Fields, MessageId, Switch
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, shown_id
 from wukong.channel.shapes import MessageShape, shape_message
@@ -16,12 +16,10 @@ from wukong.constants import PERSON
 from wukong.limits import MAX_SLOT_COUNT
 from wukong.protocol.command_cursor import CommandCursor
 
-_MessageId = Annotated[str, msgspec.Meta(pattern=r"^[0-9]{1,19}$")]
-
 
 class CommandsFields(Fields, kw_only=True):
-    since: _MessageId | None = None
-    after: Annotated[list[_MessageId], msgspec.Meta(max_length=2 * MAX_SLOT_COUNT)] | None = None
+    since: MessageId | None = None
+    after: Annotated[list[MessageId], msgspec.Meta(max_length=2 * MAX_SLOT_COUNT)] | None = None
     unread: Switch = None
     received: Switch = None
     acknowledge: Switch = None

@@ -27,6 +27,7 @@ from wukong.api.user_calls.fields import Number, PreviewFields, ReadFields, Swit
 from wukong.api.user_calls.messages.cursors import end_cursor
 from wukong.api.user_calls.messages.former_members import shape_for_former_member, skip_old_messages
 from wukong.api.user_calls.previews import CUT, Previews
+from wukong.api.user_calls.threads.summaries import ChatThreads, ThreadShape
 from wukong.channel.messages.views.access import Action
 from wukong.channel.schema.effects import Message
 from wukong.channel.shapes import MessageShape, shape_messages, with_channel_id
@@ -55,6 +56,9 @@ class HistoryAnswer(msgspec.Struct, kw_only=True):
     cursor: Annotated[str, "The cursor from which `changes` keeps these messages up to date"]
     epoch: Annotated[str, EPOCH]
     absences: Annotated[list[tuple[int, int]] | msgspec.UnsetType, f"{ABSENCES}, within this page"] = msgspec.UNSET
+    threads: Annotated[
+        list[ThreadShape] | msgspec.UnsetType, "Only if there are any: the threads of these messages"
+    ] = msgspec.UNSET
 
 
 class MessagesFields(PreviewFields, kw_only=True):
@@ -97,12 +101,12 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
     cursor = end_cursor(call, chat)
     may_count = chat.access.may(Action.COUNT_MEMBERS)
     nearest = _read_nearest(chat, fields, limit)
-    absences = _absences(chat, nearest)
+    absences, has_threads = _absences(chat, nearest), _has_threads(chat)
     extras = MessageExtras(call.slots, chat.channel, fields.channel_id)
     if nearest and (fields.counts is None or fields.counts):
         await extras.count_readers(call.uid, may_count=may_count, counts_only_people=True)
     page = AnswerList[MessageShape](limit, page_limit_bytes(fields.page_bytes))
-    if extras.need_reads(nearest):
+    if extras.need_reads(nearest) or fields.thread_root_message_id:
         for message in nearest:
             await page.add(shape_for_user(call.slots, chat.channel, message, call.uid, extras))
             if page.is_full:
@@ -111,6 +115,7 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
         page.fill(list(map(with_text_ids, shape_messages(chat.channel, nearest[:limit], call.slots.settings))))
     by_seq = {message.message_seq: item for message, item in zip(nearest, page.items, strict=False)}
     oldest, newest = min(by_seq, default=first), max(by_seq, default=last)
+    threads = await ChatThreads(call, chat.channel).of_roots(nearest[: len(by_seq)]) if has_threads else []
     has_older, has_newer = oldest > first, newest < last
     return HistoryAnswer(
         messages=[by_seq[seq] for seq in sorted(by_seq)],
@@ -122,7 +127,13 @@ async def history(call: Call, fields: HistoryFields) -> HistoryAnswer:
         epoch=str(cursor.changes.epoch),
         absences=[(max(a, oldest), min(b, newest)) for a, b in absences if a <= newest and oldest <= b]
         or msgspec.UNSET,
+        threads=threads or msgspec.UNSET,
     )
+
+
+def _has_threads(chat: ChatReader) -> bool:
+    head = chat.access.head
+    return head is not None and head.reply_id > 0 and not head.root_seq
 
 
 def _absences(chat: ChatReader, messages: list[Message]) -> list[tuple[int, int]]:

@@ -15,8 +15,8 @@ _ROWS_LIMIT_COUNT: Final = 1_000
 
 
 def read_count_steps(call: Call, access: Access) -> list[tuple[int, int, int]] | None:
-    """Steps (seq, read, unread) that hold for the caller's messages from that seq on. None if the chat is too large."""
-    if access.head is not None and access.head.members > SMALL_CHAT_COUNT:
+    """Steps (seq, read, unread) for the caller's messages from that seq on. None in threads and large chats."""
+    if access.parent is not None or (access.head is not None and access.head.members > SMALL_CHAT_COUNT):
         return None
     rows = user_page(access.state, access.part, limit=_ROWS_LIMIT_COUNT + 1)
     range_count = sum(len(row.marks.read) for _, row in rows if row.marks is not None)

@@ -39,6 +39,7 @@ from wukong.channel.messages.streams import (
     is_loose_stream,
     release_message_stream,
 )
+from wukong.channel.messages.threads.feeds import unindex_replies
 from wukong.channel.messages.tombstones import put_tombstone
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
@@ -46,7 +47,7 @@ from wukong.channel.rules.registry import rule
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import ContentErased, Message, MessageChanged, MessagesRemoved
 from wukong.channel.schema.formats import CHANGES_FORMAT, FINAL_DELETION_FORMAT, UNDELETE_FORMAT
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, home_of, thread_of
 from wukong.channel.schema.replies import DONE, Reply
 from wukong.channel.schema.row_keys import channel_part, named_prefix, read_channel_part, seq_part, waiting_key
 from wukong.channel.schema.rows import Head, encode, rows_per_command
@@ -88,7 +89,8 @@ def _trim_bound(state: State, c: TrimMessages) -> Bound:
     part = channel_part(c.channel)
     messages = messages_between(state, part, is_cmd=c.is_cmd, first=1, last=c.upto, limit=MESSAGES_PER_COMMAND)
     copies = copies_bound(state, part, messages[0].message_seq, messages[-1].message_seq) if messages else NOTHING
-    return bounds.total(message_removal(state, c.channel, message) for message in messages) + copies
+    indexes = NOTHING if thread_of(c.channel) is None else bounds.rows(len(messages), bounds.size_of(c.channel.id))
+    return bounds.total(message_removal(state, c.channel, message) for message in messages) + copies + indexes
 
 
 def _trim_subjects(state: State, c: TrimMessages) -> list[Subject]:
@@ -129,6 +131,8 @@ def trim_messages(state: State, command: TrimMessages) -> Reply:
         head.first_seq = last_deleted + 1
         delete_copies(state, part, first, last_deleted)
         _record_trim(state, part, last_deleted)
+        if head.root_seq and (thread := thread_of(channel)) is not None:
+            unindex_replies(state, thread, head, [each for each in messages if each.message_seq <= last_deleted])
     state.put_head(part, head)
     state.effects.append(MessagesRemoved(channel, is_cmd, first, last_deleted, freed_bytes))
     return Reply(message_seq=last_deleted)
@@ -281,7 +285,8 @@ def policy_of(state: State, channel: ChannelId) -> RetentionPolicy | None:
 
 
 def policy_in_force(state: State, slot_0: State, channel: ChannelId) -> RetentionPolicy | None:
-    """The channel's own retention policy, or else the default of its type, or None."""
+    """The channel's own retention policy, or else the default of its type, or None. A thread has its parent's."""
+    channel = home_of(channel)
     return policy_of(state, channel) or policy_of(slot_0, ChannelId(channel.type, ""))
 
 

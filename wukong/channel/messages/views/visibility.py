@@ -7,16 +7,18 @@ from bisect import bisect_left
 
 import msgspec
 
+from wukong.channel.homes import thread_in
 from wukong.channel.messages.forgotten_marks import forgotten_seqs
 from wukong.channel.messages.idempotency import seqs_by_client_number
-from wukong.channel.messages.messages import ERASED, imported_seq, messages_between, stored_message, timestamp_of_id
+from wukong.channel.messages.messages import ERASED, imported_seq, messages_between, stored_message
 from wukong.channel.messages.streams import has_events_since, named_message
+from wukong.channel.messages.threads.roots import HIDDEN_SEQ, root_seq_of, seq_before_replies
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head, UserRow
-from wukong.channel.state import State
-from wukong.constants import EMPTY_PAYLOAD, SETTING_STREAM
+from wukong.channel.state import State, timestamp_of_id
+from wukong.constants import EMPTY_PAYLOAD, SETTING_STREAM, THREAD
 
 
 class Visibility(msgspec.Struct, frozen=True, gc=False):
@@ -69,6 +71,9 @@ def visibility_of(
     if not uid:
         return Visibility()
     part = part or channel_part(channel)
+    if channel.type == THREAD and (thread := thread_in(state, channel)) is not None:
+        head = head or state.peek_head(part)
+        return visibility_in_thread(visibility_of(state, thread.parent, uid), root_seq_of(state, thread, head), head)
     row = row or state.user(part, uid)
     first_seq = 1 if row is None or is_cmd else row.hidden_seq + 1
     if uid in implicit_members(channel):
@@ -81,6 +86,12 @@ def visibility_of(
     # Before format 8, a former member's requests moved `updated_ms`. They had left before the next message, though.
     next_ms = _stored_ms(state, part, row.until_seq + 1, is_cmd=False)
     return Visibility(False, first_seq, row.updated_ms if next_ms is None else min(row.updated_ms, next_ms))
+
+
+def visibility_in_thread(parent: Visibility, root_seq: int, head: Head | None) -> Visibility:
+    """What a user sees of a thread, which exists for them if its root does. head: the thread's."""
+    first_seq = seq_before_replies(head) + 1 if root_seq >= parent.first_seq else HIDDEN_SEQ
+    return Visibility(parent.is_member, first_seq, parent.left_ms)
 
 
 def has_left(state: State, part: bytes, row: UserRow | None) -> bool:

@@ -1,0 +1,63 @@
+"""The steps that a reply needs besides those of any message (sending.py). Format 16."""
+
+from wukong.channel.commands import SendMessage
+from wukong.channel.messages.forgotten_marks import forgotten_seqs
+from wukong.channel.messages.mention_parser import EVERYBODY
+from wukong.channel.messages.mentions import indexed_names
+from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.threads.feeds import record_reply
+from wukong.channel.messages.threads.follows import Follow, put_follow, read_follow
+from wukong.channel.messages.views.visibility import visibility_of
+from wukong.channel.schema.effects import ThreadReach
+from wukong.channel.schema.ids import Thread, implicit_members
+from wukong.channel.schema.rows import Head
+from wukong.channel.state import State
+from wukong.constants import PERSON
+
+
+def reach_of(state: State, thread: Thread, parent: Head, root_seq: int) -> ThreadReach:
+    """The members of the parent for whom a thread exists, because its root does."""
+    channel = thread.parent
+    if channel.type != PERSON:
+        return ThreadReach(channel, root_seq if parent.limits_history else 0)
+    hidden = (uid for uid in implicit_members(channel) if visibility_of(state, channel, uid).first_seq > root_seq)
+    return ThreadReach(channel, 0, tuple(hidden))
+
+
+def admit_reply(
+    state: State, command: SendMessage, thread: Thread, parent: Head | None, root_seq: int
+) -> ThreadReach | None:
+    """Who gets a reply. None if there is no such thread for its sender, or no thread can have such a message."""
+    if parent is None or not root_seq or command.is_cmd or command.recipients is not None:
+        return None
+    reach = reach_of(state, thread, parent, root_seq)
+    may_be_hidden = (reach.joined_before_seq or reach.hidden_uids) and not command.trusted
+    if may_be_hidden and visibility_of(state, thread.parent, command.from_uid).first_seq > root_seq:
+        return None
+    return reach
+
+
+def index_reply(
+    state: State, command: SendMessage, thread: Thread, parent_part: bytes, parent: Head, head: Head, message_id: int
+) -> None:
+    """Index a reply that is about to be stored. Its author, those whom it mentions and the root's author follow."""
+    sender, root_id = command.from_uid, thread.root_id
+    uids = [sender, *indexed_names(state, command.payload)]
+    if not head.reply_id and (author := _author_of_root(state, parent_part, head)):
+        # An author who has unfollowed before the first reply is left alone.
+        uids += [author] if read_follow(state, parent_part, root_id, author) is None else []
+    for uid in uids:
+        follow = read_follow(state, parent_part, root_id, uid)
+        if (follow is None or not follow.is_on) and uid != EVERYBODY:
+            visibility = visibility_of(state, thread.parent, uid, head=parent, part=parent_part)
+            if visibility.is_member and visibility.first_seq <= head.root_seq:
+                put_follow(state, parent_part, root_id, uid, Follow(True, head.last_seq))
+    record_reply(state, parent_part, parent, root_id, head, message_id, head.last_seq + 1)
+
+
+def _author_of_root(state: State, parent_part: bytes, head: Head) -> str:
+    """The uid of the root's author. Empty if the root is deleted, or its uid has had a later holder."""
+    if (root := stored_message(state, parent_part, False, head.root_seq)) is None:
+        return ""
+    forgotten = forgotten_seqs(state, parent_part, root.from_uid)
+    return root.from_uid if forgotten is None or forgotten[0] < head.root_seq else ""
