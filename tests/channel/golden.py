@@ -2,11 +2,15 @@
 
 Each chapter starts with the rows of the one before, and its file has the rows that changed (null: deleted). Chapters
 never change, because some server may have these bytes on its disk. To add one, name it at the end of CHAPTERS,
-replace NEW by its entries, and run `python -m tests.channel.golden`. Use every new field, set and with its default,
+rewrite `new_entries`, and run `python -m tests.channel.golden`. Use every new field, set and with its default,
 both before and after a PutCopy of settings that has the new format and a higher version than in the last chapter.
+
+The same command replays the entries of a format that is not final yet, and stores their new results.
 """
 
 import json
+import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -21,8 +25,11 @@ from wukong.channel.commands import (
     encode_pack,
 )
 from wukong.channel.machine import apply_pack
+from wukong.channel.messages.messages import messages_between
 from wukong.channel.schema.effects import ChatChanged, ContentErased
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.formats import FINAL_FORMAT
+from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.store.overlay import Overlay
@@ -89,20 +96,35 @@ CHAPTERS = (
     "golden_v16_acks.json",
     "golden_v16_leaving.json",
     "golden_v16_commands.json",
+    "golden_v16_threads.json",
 )
 
 
-_ORDERS = ChannelId(2, "orders")
-_COMMANDS: list[Command] = [
-    commands.PutChannel(_ORDERS, None, ["stays", "leaves"]),
-    commands.SendMessage(_ORDERS, True, "stays", b"to the members"),
-    commands.SendMessage(_ORDERS, True, "stays", b"to two", recipients=["stays", "forgotten"]),
-    commands.RemoveMembers(_ORDERS, ["leaves"]),
-    *(commands.AcknowledgeCommands(_ORDERS, uid, 2) for uid in ("stays", "leaves", "forgotten")),
-    commands.ForgetUser("forgotten"),
-]
-
-NEW: list[list[Command]] = [_COMMANDS]
+def new_entries(state: State) -> Iterator[list[Command]]:
+    """The commands of each entry of the new chapter. An entry is applied before the next one is asked for."""
+    chat = ChannelId(2, "talk")
+    yield [
+        commands.PutChannel(chat, None, ["ann", "bob", "cat"]),
+        *(commands.SendMessage(chat, False, "ann", text) for text in (b"first root", b"second root")),
+    ]
+    roots = messages_between(state, channel_part(chat), is_cmd=False, first=1, last=2, limit=2)
+    first, second = (Thread(chat, root.message_id).channel for root in roots)
+    yield [
+        commands.SendMessage(first, False, "bob", b'{"mention":{"uids":["cat"]}}', "r1"),
+        commands.SendMessage(second, False, "bob", b"in the second thread"),
+        commands.SendMessage(first, False, "ann", b"in the first again"),
+        commands.SendMessage(Thread(chat, 7).channel, False, "bob", b"without a root"),
+        commands.MarkThread(first, "bob", read_seq=2),
+        commands.MarkThread(second, "ann", False),
+        commands.MarkThread(second, "cat", True),
+        commands.UpdateConversation(chat, "bob", commands.CONVERSATION_OP_DELETE),
+        commands.RemoveMembers(chat, ["cat"]),
+        commands.SetChatRules(chat, history_from_joining=True),
+        commands.PutChannel(chat, None, ["dan"]),
+        commands.SendMessage(first, False, "dan", b"under a hidden root"),
+        commands.SendMessage(first, False, "bob", b"not for dan"),
+    ]
+    yield [commands.TrimMessages(second, False, 1), commands.ForgetUser("ann")]
 
 
 def path(chapter: str) -> Path:
@@ -147,16 +169,24 @@ def state_after(chapter: str | None) -> State:
     return State(SLOT, Overlay(store).view(PREFIX))
 
 
-def write(chapter: str, lists: list[list[Command]]) -> None:
-    """Write a chapter with one entry per list of commands: a new incarnation of node 1, one second apart."""
-    old, state = rows_after(before(chapter)), state_after(before(chapter))
-    incarnation, first, entries, replies = state.origins[1].incarnation + 1, 1, [], []
-    for index, some in enumerate(lists, first_index(chapter)):
+def encode_entries(chapter: str, state: State) -> Iterator[bytes]:
+    """The entries of the new chapter: a new incarnation of node 1, one second apart."""
+    incarnation, first = state.origins[1].incarnation + 1, 1
+    for index, some in enumerate(new_entries(state), first_index(chapter)):
         encoded = [encode_command(command) for command in some]
-        entries.append(encode_entry([encode_pack(1, incarnation, first, first // 2, NOW_MS + 1_000 * index, encoded)]))
-        (pack,) = decode_entry(entries[-1])
-        replies.append(apply_pack(state, index, pack).replies)
+        yield encode_entry([encode_pack(1, incarnation, first, first // 2, NOW_MS + 1_000 * index, encoded)])
         first += len(some)
+
+
+def write(chapter: str) -> None:
+    """Apply the entries of a chapter, or the new ones if it has no file, and store them with their results."""
+    old, state = rows_after(before(chapter)), state_after(before(chapter))
+    is_new, entries, replies = not path(chapter).exists(), [], []
+    given = encode_entries(chapter, state) if is_new else map(bytes.fromhex, load(chapter)["entries"])
+    for index, entry in enumerate(given, first_index(chapter)):
+        entries.append(entry)
+        (pack,) = decode_entry(entry)
+        replies.append(apply_pack(state, index, pack).replies)
     rows = dict(state.view.scan(b""))
     changed = {key: rows.get(key) for key in sorted(old.keys() | rows.keys()) if rows.get(key) != old.get(key)}
     golden = {
@@ -170,5 +200,7 @@ def write(chapter: str, lists: list[list[Command]]) -> None:
     path(chapter).write_text(json.dumps(golden, indent=1) + "\n")
 
 
-if __name__ == "__main__" and not path(CHAPTERS[-1]).exists():
-    write(CHAPTERS[-1], NEW)
+if __name__ == "__main__":
+    for name in CHAPTERS:
+        if int(re.findall(r"\d+", name)[0]) > FINAL_FORMAT:
+            write(name)

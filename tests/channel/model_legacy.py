@@ -20,7 +20,7 @@ _ADDED_COMMANDS = {
     13: "SetFileAccess AddUnreadEvents",
     14: "AdmitNode RecordDuplicateNode StartReminder FinishReminder SuspendReminders EndDownloadKeys ReplaceFileSecret",
     15: "RevokeTokens EndRevokedSessions",
-    16: "CountDroppedEvents QuitDevice QuitSession RecordAckPosition",
+    16: "CountDroppedEvents QuitDevice QuitSession RecordAckPosition MarkThread",
 }
 _FIRST_FORMATS = {name: log_format for log_format, names in _ADDED_COMMANDS.items() for name in names.split()}
 

@@ -283,8 +283,9 @@ class Members(Calls):
             assert since == (0, 0) or ((was_member or had) and since == (len(channel.chat), len(channel.commands)))
         self._record_change(b"m", command.channel, command.uids, True)
         channel.temporary = {uid: at_ms for uid, at_ms in channel.temporary.items() if uid not in command.uids}
-        if added:
-            self._effects.append(("members", command.channel, frozenset(added), frozenset()))
+        for seq in dict.fromkeys(channel.before_membership[uid][0] for uid in added):
+            together = frozenset(uid for uid in added if channel.before_membership[uid][0] == seq)
+            self._effects.append(("members", command.channel, together, frozenset()))
         return Reply()
 
     def _on_ImportConversations(self, command: commands.ImportConversations) -> Reply:

@@ -16,7 +16,7 @@ from wukong.channel.rules.registry import NoSubjects
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.formats import CHANGE_RECORDS_FORMAT, GUARDS_FORMAT, NEWEST_FORMAT
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, Thread
 from wukong.channel.schema.replies import DEFERRED, OVERTAKEN
 from wukong.channel.schema.row_keys import channel_part
 from wukong.limits import DAY_MS, GUARD_RECORD_KEYS, GUARD_RECORD_MS
@@ -24,6 +24,7 @@ from wukong.limits import DAY_MS, GUARD_RECORD_KEYS, GUARD_RECORD_MS
 TEAM, OTHER, BOB, ROOM = ChannelId(2, "team"), ChannelId(2, "other"), ChannelId(1, "bob"), ChannelId(9, "room")
 ADD, REMOVE = PutChannel(TEAM, None, ["bob"]), RemoveMembers(TEAM, ["bob"])
 RESET = PutChannel(TEAM, None, ["ann"], True)
+THREAD = Thread(TEAM, 7).channel
 RESTORE = commands.RestoreMessages(TEAM, [Message(7, 1, 0, 0, "bob", "", 0, b"hi")])
 
 
@@ -69,6 +70,7 @@ OPPOSITES = [
     (commands.PinMessage(TEAM, 1, 7, "bob", True), commands.PinMessage(TEAM, 1, 7, "ann", False)),
     (commands.UpdateConversation(TEAM, "bob", 0), commands.MarkConversation(TEAM, "bob", commands.MARK_UNREAD)),
     (commands.SetChat(TEAM, "bob", True), commands.SetChat(TEAM, "bob", False, True)),
+    (commands.MarkThread(THREAD, "bob", True), commands.MarkThread(THREAD, "bob", False)),
     (commands.DismissReports(TEAM, 1, "ann"), commands.ReportMessage(TEAM, 1, "bob")),
     (commands.ReportMessage(TEAM, 1, "bob"), commands.ReportMessage(TEAM, 1, on=False)),
     (RESTORE, commands.EraseMessages(TEAM, False, "bob", [1])),
@@ -96,6 +98,7 @@ OPPOSITES = [
         (commands.SetModerators(TEAM, ["bob"], True), REMOVE),
         (commands.SetChatData(ChannelId(10, "bob"), b"{}"), commands.ForgetUser("bob")),
         (commands.SetChat(TEAM, "bob", True), commands.ForgetUser("bob")),
+        (commands.MarkThread(THREAD, "bob", True), commands.ForgetUser("bob")),
         (commands.UpdateConversation(TEAM, "bob", commands.CONVERSATION_OP_DELETE), ADD),
     ],
 )
