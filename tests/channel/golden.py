@@ -117,7 +117,7 @@ def new_entries(state: State) -> Iterator[list[Command]]:
         commands.MarkThread(first, "bob", read_seq=2),
         commands.MarkThread(second, "ann", False),
         commands.MarkThread(second, "cat", True),
-        commands.UpdateConversation(chat, "bob", commands.CONVERSATION_OP_DELETE),
+        commands.UpdateConversation(chat, "bob", commands.CONVERSATION_OP_DELETE, upto_reply_id=1 << 62),
         commands.RemoveMembers(chat, ["cat"]),
         commands.SetChatRules(chat, history_from_joining=True),
         commands.PutChannel(chat, None, ["dan"]),

@@ -279,6 +279,8 @@ class Members(Calls):
                 self._join(channel, uid, create_conversations=False)
             # It includes the earlier messages, unless the machine still knows of an earlier membership.
             since = channel.before_membership[uid] = self.imported_since[self.position, channel_part(channel.id), uid]
+            if had is not None and since == (0, 0):
+                had.periods.clear()
             was_member = any(who == uid and not joined for _, who, joined in channel.history)
             assert since == (0, 0) or ((was_member or had) and since == (len(channel.chat), len(channel.commands)))
         self._record_change(b"m", command.channel, command.uids, True)

@@ -55,10 +55,10 @@ def _displaced_message(state: State, command: PinMessage) -> Message | None:
         return None
     view = access_of(state, command.channel, command.uid)
     # Only calls hide the messages from before the user deleted the chat.
-    first_seq = view.undeleted_seq if command.check else view.oldest_seq
+    first_seq, home_part = view.undeleted_seq if command.check else view.oldest_seq, view.home.part
     for pin in pins:
         # Otherwise a new account could push out the chat's rules by pinning its own messages.
-        if pin.seq < first_seq <= command.seq and (view.is_moderator or not is_moderator(state, part, pin.uid)):
+        if pin.seq < first_seq <= command.seq and (view.is_moderator or not is_moderator(state, home_part, pin.uid)):
             return stored_message(state, part, False, pin.seq)
     return None
 

@@ -1,0 +1,58 @@
+"""Cases of threads that the random steps rarely or never produce."""
+
+import json
+
+import pytest
+
+from tests.channel.slot import Slot
+from wukong.channel import commands
+from wukong.channel.commands import CHECK_USER, CONVERSATION_OP_DELETE, PutChannel, SendMessage, UpdateConversation
+from wukong.channel.messages import pins
+from wukong.channel.messages.views.access import access_of
+from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.channel.schema.replies import TOO_MANY_PINS
+
+TEAM = ChannelId(2, "team")
+
+
+@pytest.fixture
+def slot():
+    slot = Slot()
+    slot.do(PutChannel(TEAM, None, ["ann", "bob", "cat"]))
+    return slot
+
+
+@pytest.fixture
+def thread(slot):
+    return Thread(TEAM, send(slot, TEAM)).channel
+
+
+def send(slot, channel, payload=b"hi"):
+    return slot.do(SendMessage(channel, False, "ann", payload)).message_id
+
+
+def test_a_reply_may_mention_a_name_that_is_no_valid_text(slot, thread):
+    send(slot, thread, json.dumps({"mention": {"uids": ["b\ud800ob", "cat"]}}).encode())
+    assert [uid for uid in ("bob", "cat") if access_of(slot.state, thread, uid).is_following] == ["cat"]
+
+
+def test_a_late_deletion_of_the_chat_keeps_the_replies_that_its_user_has_not_seen(slot, thread):
+    seen_id, unseen_id = send(slot, thread), send(slot, thread)
+    for reply_id in (seen_id, 0):
+        slot.do(UpdateConversation(TEAM, "bob", CONVERSATION_OP_DELETE, upto=1, upto_reply_id=reply_id))
+        assert access_of(slot.state, TEAM, "bob").reply_ids == [range(seen_id + 1, unseen_id + 1)]
+
+
+def test_a_member_who_has_deleted_the_chat_cannot_displace_a_moderators_pin(slot, thread, monkeypatch):
+    monkeypatch.setattr(pins, "MAX_PINS_PER_CHANNEL", 1)
+    slot.do(commands.SetModerators(TEAM, ["ann"], True))
+    slot.do(commands.PinMessage(thread, 1, pinned_id := send(slot, thread), "ann", True, CHECK_USER))
+    slot.do(UpdateConversation(TEAM, "bob", CONVERSATION_OP_DELETE, upto_reply_id=pinned_id))
+    assert slot.do(commands.PinMessage(thread, 2, send(slot, thread), "bob", True, CHECK_USER)).reason == TOO_MANY_PINS
+
+
+def test_a_former_member_whom_an_import_adds_again_gets_each_reply_once(slot, thread):
+    first_id = send(slot, thread)
+    slot.do(commands.RemoveAllMembers(TEAM))
+    slot.do(commands.ImportMembers(TEAM, ["bob"]))
+    assert sum(first_id in ids for ids in access_of(slot.state, TEAM, "bob").reply_ids) == 1
