@@ -11,14 +11,15 @@ Unit = Literal["calls", "reads", "instructions", "cpu", "stacks"]
 CALLS_PREFIX = "calls_"
 """Marks a case whose apps use the calls of docs/calls.md instead of a back end's routes."""
 _APP_CASES = ["day", "start_50", "start_200", "first_sync_50", "first_sync_200", "history", "clear_unread", "login_50"]
-CASES = ["day", *DAY, "login_50", "pairs", *(CALLS_PREFIX + case for case in _APP_CASES)]
+CASES = ["day", *DAY, "login_50", "pairs", "reply_20", *(CALLS_PREFIX + case for case in _APP_CASES)]
 """In the order in which they run. The calls come last, because their apps stay connected and receive messages."""
 
 
 class Plan(msgspec.Struct, frozen=True):
     """The settings of a measurement. The command's options describe the fields."""
 
-    cases: tuple[str, ...] = tuple(CASES)
+    cases: tuple[str, ...] = tuple(case for case in CASES if case != "reply_20")
+    """Earlier commits have no threads."""
     unit: Unit = "calls"
     nodes_count: int = 1
     is_cold: bool = False

@@ -2,6 +2,7 @@
 
 import base64
 import itertools
+import json
 import random
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -15,6 +16,8 @@ from benchmarks.counts.plan import Job
 from benchmarks.day_mix import Site, draw_payload
 from wukong.constants import GROUP, PERSON
 
+THREAD = 13
+"""The commit that is measured may lack this constant."""
 SCALE = 0.05
 PAIRS_COUNT = 32
 GROUP_MESSAGES_COUNT = 40
@@ -34,6 +37,7 @@ class Traffic:
         self.calling_apps = CallingApps(self.site, network, self.back_end, self._tcp_ports)
         self._online: dict[str, BinaryClient] = {}
         self._busy_uids: set[str] = set()
+        self._roots: dict[str, list[int]] = {}
 
     def connect(self, uids: Iterable[str]) -> Steps[None]:
         """Log in users who stay online."""
@@ -110,7 +114,21 @@ class Traffic:
             group = next(groups[size])
             return self._wait_for_push(self._send(rng, site.members[group][0], group, GROUP))
 
+        def reply() -> Steps[None]:
+            group, roots = next(groups[20]), self._roots
+            members = site.members[group]
+            # The roots' author follows, and is offline.
+            author = next(uid for uid in members if uid not in self._online)
+            while len(roots.setdefault(group, [])) < 2:
+                fields = {"from_uid": author, "channel_id": group, "channel_type": GROUP, "payload": "e30="}
+                answer = yield from self.back_end.post("/message/send", **fields)
+                roots[group].append(json.loads(answer)["message_id"])
+            name = base64.urlsafe_b64encode(group.encode()).decode().rstrip("=")
+            thread = f"t1/{GROUP}/{rng.choice(roots[group][:2])}/{name}"
+            yield from self._wait_for_push(self._send(rng, members[0], thread, THREAD))
+
         return {
+            "reply_20": reply,
             **{f"start_{chats}": partial(use_app, chats, apps.start) for chats in site.apps},
             **{f"first_sync_{chats}": partial(use_app, chats, apps.first_sync) for chats in site.apps},
             **{f"group_{size}": partial(send_to_group, size) for size in site.groups},

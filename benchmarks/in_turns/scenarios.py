@@ -10,7 +10,7 @@ from benchmarks.in_turns.stages import SHARED, Stage
 from benchmarks.servers import Server
 
 # `users` is the last group of its stage, because a server may go on working for its largest group for a long time.
-GROUPS = ("basics", "reads", "messages", "calls", "sdks", "users", "webhooks", "resources")
+GROUPS = ("basics", "reads", "messages", "threads", "calls", "sdks", "users", "webhooks", "resources")
 """The modules in rows/, in the order in which they run."""
 
 type Measurement = Load | Callable[[], Awaitable[Result]] | Result
