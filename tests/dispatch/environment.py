@@ -140,8 +140,8 @@ class SessionStack(Stack):
 
     async def send(self, number: int, channel_id: str, channel_type: int) -> Sendack:
         """Send a message from a session and return its SENDACK."""
-        self.sessions.send(number, Send(0, 0, 1, "", channel_id, channel_type, payload=b"hi"))
         before = len(self.gateway.acks)
+        self.sessions.send(number, Send(0, 0, 1, "", channel_id, channel_type, payload=b"hi"))
         while len(self.gateway.acks) == before:
             await asyncio.sleep(0)
         return self.gateway.acks[-1]

@@ -74,7 +74,7 @@ def test_event_data_has_the_fields_that_clients_read() -> None:
     push = EventPush(
         ChannelId(1, "a@b"), "b", "m", "main", "e", "t", "a", 1 << 60, 2, "open", "private", 9, b'{"n": 1.0}'
     )
-    assert msgspec.json.decode(recipients.encode_event_data(push)) == {
+    assert msgspec.json.decode(recipients.encode_event_data(push, push.shown_id)) == {
         "client_msg_no": "m",
         "channel_id": "b",
         "channel_type": 1,
@@ -86,5 +86,7 @@ def test_event_data_has_the_fields_that_clients_read() -> None:
         "visibility": "private",
         "payload": {"n": 1.0},
     }
-    bare = msgspec.json.decode(recipients.encode_event_data(msgspec.structs.replace(push, visibility="", payload=b"")))
+    bare = msgspec.json.decode(
+        recipients.encode_event_data(msgspec.structs.replace(push, visibility="", payload=b""), "g")
+    )
     assert not bare.keys() & {"visibility", "payload"}

@@ -140,7 +140,7 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
         elif frame.path == schema.PERSIST_AFTER:
             for each in protobuf.decode(frame.body, schema.MessageBatch).messages:
                 do(each.payload)
-                record("stored", each.channel_id, each.message_seq, each.payload.decode())
+                record("stored", each.channel_id, each.message_seq, each.payload.decode(), *thread_of(each))
         elif frame.path == schema.SEND:
             packet = protobuf.decode(frame.body, schema.SendPacket)
             answer = check_message(packet)
@@ -149,6 +149,10 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
             answer = route(request)
         if answer is not None:
             write(Frame(framing.RESPONSE, frame.number, body=answer))
+
+    def thread_of(message: schema.StoredMessage | schema.SendPacket | schema.RecvPacket) -> tuple[object, ...]:
+        root_id = message.thread_root_message_id
+        return ("in", message.channel_id, message.channel_type, root_id) if root_id else ()
 
     def do(payload: bytes) -> None:
         asked = json.loads(payload).get("do") if payload[:1] == b"{" else None
@@ -161,6 +165,8 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
 
     def check_message(packet: schema.SendPacket) -> bytes:
         do(packet.payload)
+        if thread_of(packet):
+            record("checked", *thread_of(packet))
         if not has_word_list.is_set():
             return protobuf.encode(packet)
         if b"bad" in packet.payload:
@@ -180,6 +186,8 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
             asked = json.loads(body or b"{}")
             if "payload" in asked:
                 asked["payload"] = asked["payload"].encode()
+            if path == "/channel/messages":
+                asked["channels"] = [schema.ChannelRange(**each) for each in asked.get("channels", ())]
             frame = ask(100 + len(body), path, kind.request(**asked) if kind else schema.Empty())
             text = repr(protobuf.decode(frame.body, kind.answer)) if kind and not frame.status else frame.body.decode()
             return protobuf.encode(schema.HttpResponse(200, {}, f"{frame.status} {text}".encode()))
@@ -198,7 +206,7 @@ def main(no: str, methods: tuple[str, ...], priority: int, settings: dict[str, o
                 threading.Thread(target=act, args=(frame,), daemon=True).start()
             elif frame.kind == framing.MESSAGE:
                 packet = protobuf.decode(frame.body, schema.RecvPacket)
-                record("received", packet.from_uid, packet.to_uid, packet.payload.decode())
+                record("received", packet.from_uid, packet.to_uid, packet.payload.decode(), *thread_of(packet))
                 do(packet.payload)
 
     threading.Thread(target=send_pings, daemon=True).start()

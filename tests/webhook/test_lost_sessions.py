@@ -14,7 +14,7 @@ from wukong.app import lost_sessions
 from wukong.app.lost_sessions import LostSessions
 from wukong.channel import commands
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.ids import stored_channel
+from wukong.channel.schema.ids import Thread, stored_channel
 from wukong.channel.schema.row_keys import prefix_end
 from wukong.dispatch import login
 from wukong.dispatch.audience import Audience
@@ -154,3 +154,24 @@ async def test_no_position_is_stored_while_nothing_is_pushed(site: Site) -> None
     await site.send(stored_channel("a", 1, "c"))
     site.lost._ask_if_outdated("gateway")
     assert site.env.commands(commands.RecordAckPosition) == 1
+
+
+@pytest.mark.parametrize("has_crashed", [False, True])
+async def test_a_follower_is_named_for_the_replies_that_their_session_has_missed(site: Site, has_crashed: bool) -> None:
+    threads = []
+    for chat, author in ((GROUP, "b"), (GROUP, "a"), (PAIR, "b")):
+        await site.send(chat, author)
+        threads.append(Thread(chat, site.env.messages(chat)[-1].message_id).channel)
+    await site.send(threads[0])
+    site.dispatcher.push_count += 1
+    await site.until_recorded()
+    site.is_frozen = True
+    if not has_crashed:
+        site.dispatcher.end_session(site.env.registry.by_number[1], login.CLIENT_CLOSED)
+    for thread in threads:
+        await site.send(thread)
+    await (site.crash() if has_crashed else site.env.execute("b", commands.CloseSession("b", 1)))
+    assert [each for each in await site.named() if each[0] == 13] == [(13, 1), (13, 2)]
+    assert {each.channel for each in site.env.committed() if isinstance(each, commands.AddOfflineEvent)}.isdisjoint(
+        threads[1:2]
+    )

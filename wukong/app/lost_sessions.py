@@ -7,16 +7,19 @@ users are searched for later messages. See docs/design/webhooks.md.
 
 import asyncio
 import logging
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable
 from functools import partial
 from operator import itemgetter
 from typing import Final, NamedTuple
 
 from wukong.channel.commands import RecordAckPosition
 from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.threads.feeds import logged_replies
 from wukong.channel.schema.formats import ACK_POSITIONS_FORMAT
+from wukong.channel.schema.ids import ChannelId, Thread
 from wukong.channel.schema.row_keys import channel_of_part, session_key
-from wukong.channel.schema.rows import decode_session
+from wukong.channel.schema.rows import Head, decode_session
 from wukong.channel.state import last_message_id, timestamp_of_id
 from wukong.channel.users.ack_positions import AckPosition, ended_positions
 from wukong.dispatch.dispatcher import Dispatcher
@@ -53,9 +56,11 @@ class _Lost(NamedTuple):
 class _Recent(NamedTuple):
     """A recent message, reduced to the fields that the search compares."""
 
+    channel: ChannelId
+    is_cmd: bool
     seq: int
     message_id: int
-    recipients: frozenset[str] | None
+    recipients: frozenset[str] | None = None
 
 
 class LostSessions:
@@ -190,50 +195,56 @@ class _Search:
         # Ids stay ahead of the time after a wrong clock.
         self._lowest_s = lowest_ms // 1000 - 1 if lowest_ms <= node.now_ms + 1000 else 0
         # The members of a group share its messages.
-        self._recent: dict[tuple[Chat, bool], list[_Recent]] = {}
+        self._recent: dict[Chat, list[_Recent]] = {}
         self._recent_count = 0
 
     async def find_active(self, chats: list[Chat]) -> list[Chat]:
-        """Return the chats whose last message may be later than the position."""
+        """Return the chats whose last message or reply may be later than the position."""
         read = partial(self._node.chat_lists.decoded_heads, chats)
         try:
             heads = await self._node.prefetch.read(read)
         except Unavailable:
             heads = read()
-        pairs = zip(chats, heads, strict=True)
-        return [chat for chat, head in pairs if head and max(head.last_ts, head.cmd_ts) >= self._lowest_s]
+        return [
+            chat
+            for chat, head in zip(chats, heads, strict=True)
+            if head and (max(head.last_ts, head.cmd_ts) >= self._lowest_s or head.reply_id > self._lowest_id)
+        ]
 
-    def find_missed(self, session: _Lost, chat: Chat) -> Iterator[Report]:
-        slot, part = chat
+    def find_missed(self, session: _Lost, chat: Chat) -> list[Report]:
+        slot, _ = chat
         after_id = min(self._position.last_ids[slot], self._waiting.get(session.number, self._last_ids[slot]))
-        for is_cmd in (False, True):
-            seqs = [
-                each.seq
-                for each in self._read_recent(chat, is_cmd)
-                if after_id < each.message_id <= self._last_ids[slot]
+        missed: defaultdict[tuple[ChannelId, bool], list[int]] = defaultdict(list)
+        for each in self._read_recent(chat):
+            if (
+                after_id < each.message_id <= self._last_ids[slot]
                 and timestamp_of_id(each.message_id) >= session.since_ms
                 and (each.recipients is None or session.uid in each.recipients)
-            ]
-            if seqs:
-                yield Report(session.uid, None, channel_of_part(part), is_cmd, seqs, False)
+            ):
+                missed[each.channel, each.is_cmd].append(each.seq)
+        return [Report(session.uid, None, *log, seqs, False) for log, seqs in missed.items()]
 
-    def _read_recent(self, chat: Chat, is_cmd: bool) -> list[_Recent]:
-        """A chat's newest messages, the oldest first."""
-        if (found := self._recent.get((chat, is_cmd))) is not None:
+    def _read_recent(self, chat: Chat) -> list[_Recent]:
+        """A chat's newest messages, command messages and replies, the oldest of each first."""
+        if (found := self._recent.get(chat)) is not None:
             return found
         if self._recent_count > _REMEMBERED_MESSAGES:
             self._recent, self._recent_count = {}, 0
         (slot, part), found = chat, []
-        state = self._node.states[slot]
-        head = state.peek_head(part)
-        last_seq = 0 if head is None else head.cmd_seq if is_cmd else head.last_seq
-        for seq in range(last_seq, max(0, last_seq - REPORT_LIMIT_COUNT), -1):
-            if (message := stored_message(state, part, is_cmd, seq)) is None or message.message_id <= self._lowest_id:
-                break
-            named = None if message.recipients is None else frozenset(message.recipients)
-            found.append(_Recent(seq, message.message_id, named))
+        state, channel = self._node.states[slot], channel_of_part(part)
+        head = state.peek_head(part) or Head()
+        if ids := range(self._lowest_id + 1, head.reply_id + 1):
+            for reply in logged_replies(state, part, ids, REPORT_LIMIT_COUNT, newest=True):
+                found.append(_Recent(Thread(channel, reply.root_id).channel, False, reply.seq, reply.message_id))
+        for is_cmd, last_seq in ((True, head.cmd_seq), (False, head.last_seq)):
+            for seq in range(last_seq, max(0, last_seq - REPORT_LIMIT_COUNT), -1):
+                message = stored_message(state, part, is_cmd, seq)
+                if message is None or message.message_id <= self._lowest_id:
+                    break
+                named = None if message.recipients is None else frozenset(message.recipients)
+                found.append(_Recent(channel, is_cmd, seq, message.message_id, named))
         found.reverse()
-        self._recent[chat, is_cmd] = found
+        self._recent[chat] = found
         self._recent_count += 1 + sum(1 + len(each.recipients or ()) for each in found)
         return found
 

@@ -38,4 +38,4 @@ def _make_request(reply: ReplyWriter, payload: bytes) -> HookRequest:
         sync_once=0,
         payload=payload,
         channel=channel,
-    )
+    ).in_parent(channel)

@@ -17,7 +17,7 @@ class BotQuestion(MessageBody, frozen=True, gc=False, kw_only=True):
     to_uid: Annotated[str, "The user for whom the program answers"]
     message_id: Annotated[int, "Unique id of the message. JavaScript rounds this number, so use message_idstr there"]
     message_idstr: Annotated[str, "message_id as a string"]
-    message_seq: Annotated[int, "The message's position in the channel; 0 if it is not stored"]
+    message_seq: Annotated[int, "The message's position in the channel or thread; 0 if it is not stored"]
     timestamp: Annotated[int, "When it was sent, in unix seconds"]
 
 
@@ -39,7 +39,7 @@ def build_question(uid: str, channel: ChannelId, message: Message) -> BotQuestio
         message_idstr=str(message.message_id),
         message_seq=message.message_seq,
         timestamp=message.timestamp,
-    )
+    ).in_parent(channel)
 
 
 def reply_client_msg_no(uid: str, message_id: int) -> str:

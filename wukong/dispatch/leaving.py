@@ -42,8 +42,9 @@ class LeavingSessions:
             del self.by_uid[uid]
 
     def report(self, effect: FanOut) -> None:
-        """Call `on_missed` for each of the sessions that would have received a stored message."""
-        channel, explicit, by_uid = effect.channel, effect.message.recipients, self.by_uid
+        """Call `on_missed` for each session that would have received a stored message, or for a reply its chat's."""
+        channel = effect.channel if effect.reach is None else effect.reach.parent
+        explicit, by_uid = effect.message.recipients, self.by_uid
         if self.on_missed is None or not effect.message.message_seq:
             return
         named = by_uid.keys() & recipients.non_member_recipients(channel, explicit)

@@ -140,7 +140,7 @@ class PreSendQueue:
             session=number,
             device_level=0 if session is None else session.level,
             client_seq=packet.client_seq,
-        )
+        ).in_parent(command.channel)
 
     async def _check(self, number: int, queue: _Queue, pending: _PendingSend, request: HookRequest) -> None:
         try:

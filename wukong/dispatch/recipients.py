@@ -81,11 +81,9 @@ class _V3EventData(_EventData, frozen=True, gc=False, kw_only=True):
 _encode_data = msgspec.json.Encoder().encode
 
 
-def encode_event_data(effect: EventPush, text_offset: int | None = None) -> bytes:
-    """Encode the JSON data of an EVENT that updates a streamed message.
-
-    All recipients see the channel_id of the request."""
-    return _encode_data(_event_data(effect, effect.shown_id, effect.message_id, text_offset))
+def encode_event_data(effect: EventPush, channel_id: str, text_offset: int | None = None) -> bytes:
+    """Encode the JSON data of an EVENT that updates a streamed message."""
+    return _encode_data(_event_data(effect, channel_id, effect.message_id, text_offset))
 
 
 def encode_v3_event_data(effect: EventPush, channel_id: str, message_seq: int | None) -> bytes:

@@ -23,7 +23,7 @@ from wukong.channel.integrations import plugins
 from wukong.channel.integrations.plugins import FollowerRecord
 from wukong.channel.messages.messages import ERASED
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.ids import slot_of
+from wukong.channel.schema.ids import ChannelId, home_of, slot_of, thread_of
 from wukong.errors import WukongError
 from wukong.limits import slot_share
 from wukong.node.node import Node
@@ -200,7 +200,7 @@ class MessageFeeder:
     async def _deliver_records(self, lane: _Lane, records: list[FollowerRecord]) -> bool:
         suffix, progress = self._node.states[lane.slot].settings.cmd_suffix, lane.progress
         found = [
-            to_stored_message(channel.id + suffix * is_cmd, channel.type, message)
+            to_stored_message(channel, message, suffix * is_cmd)
             for record_id, channel, is_cmd, message in records
             if message is not None and not message.flags & ERASED and record_id != progress.suspect.accepted_id
         ]
@@ -231,15 +231,18 @@ class MessageFeeder:
             slot_lanes.may_have_advanced.clear()
 
 
-def to_stored_message(channel_id: str, channel_type: int, message: Message) -> StoredMessage:
+def to_stored_message(channel: ChannelId, message: Message, suffix: str = "") -> StoredMessage:
+    """Convert a message for plugins. suffix: for the channel id of a command message."""
+    chat, thread = home_of(channel), thread_of(channel)
     return StoredMessage(
         message.message_id,
         message.message_seq,
         message.client_msg_no,
         timestamp=message.timestamp,
         from_uid=message.from_uid,
-        channel_id=channel_id,
-        channel_type=channel_type,
+        channel_id=chat.id + suffix,
+        channel_type=chat.type,
         topic=message.topic,
         payload=message.payload,
+        thread_root_message_id="" if thread is None else str(thread.root_id),
     )

@@ -1,6 +1,8 @@
 """Protobuf messages between a node and its plugins, and the paths of the calls.
 
 A field's number is its position in the class, so new fields are only appended.
+
+A reply names its chat, and in `thread_root_message_id` the id of the message whose thread it is in.
 """
 
 from typing import Final, NamedTuple
@@ -73,7 +75,7 @@ class Connection(ProtobufMessage):
 class SendPacket(ProtobufMessage):
     """A message for a plugin to check before it is stored. The plugin returns it with its payload and reason.
 
-    Plugins that are older than the last two fields return them unchanged.
+    Plugins that are older than the last three fields return them unchanged.
     """
 
     from_uid: str = ""
@@ -84,6 +86,7 @@ class SendPacket(ProtobufMessage):
     conn: Connection | None = None
     client_msg_no: str = ""
     client_seq: int = 0
+    thread_root_message_id: str = ""
 
 
 class RecvPacket(ProtobufMessage):
@@ -92,6 +95,7 @@ class RecvPacket(ProtobufMessage):
     channel_id: str = ""
     channel_type: int = 0
     payload: bytes = b""
+    thread_root_message_id: str = ""
 
 
 class StoredMessage(ProtobufMessage):
@@ -108,6 +112,7 @@ class StoredMessage(ProtobufMessage):
     channel_type: int = 0
     topic: str = ""
     payload: bytes = b""
+    thread_root_message_id: str = ""
 
 
 class MessageBatch(ProtobufMessage):
@@ -136,6 +141,7 @@ class ChannelRange(ProtobufMessage):
     start_message_seq: int = 0
     limit: int = 0
     messages: list[StoredMessage] = []
+    thread_root_message_id: str = ""
 
 
 class ChannelRanges(ProtobufMessage):
@@ -209,6 +215,7 @@ class SendRequest(ProtobufMessage):
     channel_id: str = ""
     channel_type: int = 0
     payload: bytes = b""
+    thread_root_message_id: str = ""
 
 
 class Sent(ProtobufMessage):

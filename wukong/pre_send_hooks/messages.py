@@ -1,10 +1,10 @@
 """Request and result of a pre-send hook, and the interface of the clients that call one."""
 
-from typing import Annotated, Final, NamedTuple, Protocol
+from typing import Annotated, Final, NamedTuple, Protocol, Self
 
 import msgspec
 
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, shown_id, thread_of
 
 
 class MessageBody(msgspec.Struct, frozen=True, gc=False, kw_only=True):
@@ -17,6 +17,20 @@ class MessageBody(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     no_persist: Annotated[int, "1: the message is not stored"]
     sync_once: Annotated[int, "1: a command message"]
     payload: Annotated[bytes, "The content in base64: JSON with a `type`, 1 for a text"]
+    thread_root_message_id: Annotated[
+        str | msgspec.UnsetType, "Only in a thread of this chat: the message_idstr of the message that it answers"
+    ] = msgspec.UNSET
+
+    def in_parent(self, channel: ChannelId) -> Self:
+        """Make a message in a thread name its chat and its root, so that the rules for the chat apply to it."""
+        if (thread := thread_of(channel)) is None:
+            return self
+        return msgspec.structs.replace(
+            self,
+            channel_id=shown_id(thread.parent, self.from_uid),
+            channel_type=thread.parent.type,
+            thread_root_message_id=str(thread.root_id),
+        )
 
 
 class NewFile(msgspec.Struct, frozen=True, gc=False):

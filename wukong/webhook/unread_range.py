@@ -9,6 +9,7 @@ from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.channel.schema.rows import UserRow
 from wukong.channel.state import State
+from wukong.webhook.v3_events import names_only_followers
 
 
 class UnreadRange(NamedTuple):
@@ -16,11 +17,12 @@ class UnreadRange(NamedTuple):
 
     uid: str
     after_seq: int
-    is_member: bool
+    is_notified: bool
+    """The user is a member, and in a thread also a follower if only those are notified."""
 
     def includes(self, message: Message) -> bool:
         """A user who has left gets only the messages that name their recipients."""
-        is_recipient = self.is_member or message.recipients is not None
+        is_recipient = self.is_notified or message.recipients is not None
         return is_recipient and message.message_seq > self.after_seq and message.from_uid != self.uid
 
 
@@ -38,4 +40,7 @@ def unread_range_of(view: ChatView, *, is_cmd: bool) -> UnreadRange:
         after_seq = view.read_seq
     if row.intervals and uid not in implicit_members(channel):
         after_seq = max(after_seq, row.intervals[-1].from_cmd if is_cmd else row.intervals[-1].from_seq)
-    return UnreadRange(uid, after_seq, view.is_stored_member)
+    if view.parent is None:
+        return UnreadRange(uid, after_seq, view.is_stored_member)
+    is_notified = view.is_following or not names_only_followers(state.settings)
+    return UnreadRange(uid, max(after_seq, view.visibility.first_seq - 1), view.is_stored_member and is_notified)

@@ -22,6 +22,11 @@ def skips_offline_event(message: Message, settings: Settings, *, is_cmd: bool) -
     return settings.follows_v3 and (is_cmd or bool(message.flags & SYNC_ONCE) or not message.message_seq)
 
 
+def names_only_followers(settings: Settings) -> bool:
+    """v3 has no followers, so its msg.offline for a reply names all members of the chat."""
+    return not settings.follows_v3
+
+
 def counts_every_session(settings: Settings) -> bool:
     """For v3, a user with any connection is online, whatever its device level."""
     return settings.follows_v3

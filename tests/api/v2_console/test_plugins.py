@@ -16,7 +16,9 @@ from wukong.api.data.node_rpc import NodeRpc
 from wukong.api.plugins.admin import PluginAdmin
 from wukong.api.plugins.calls import PluginCalls
 from wukong.channel.commands import PutChannel
+from wukong.channel.schema.effects import EventPush
 from wukong.channel.schema.formats import NEWEST_FORMAT
+from wukong.channel.schema.ids import Thread, stored_channel
 from wukong.channel.schema.rows import Settings
 from wukong.plugins import service
 
@@ -188,6 +190,26 @@ async def test_a_chat_that_the_user_can_no_longer_read_takes_no_place_in_a_limit
     await env.api.post("/channel/blacklist_add", TO_LUNCH | {"uids": ["alice"]})
     channels = await plugin_call(env, "/conversation/channels", uid="alice")
     assert channels.count("channel_id=") == 1 and "carol" in channels
+
+
+@pytest.mark.parametrize(
+    "env", [(Settings(format=NEWEST_FORMAT, api_version=version),) for version in (2, 3)], indirect=True
+)
+async def test_a_plugin_writes_and_reads_replies_by_their_chat_and_root(env: Served) -> None:
+    await env.until_followed()
+    for chat, name, sender in ((LUNCH, "lunch", "alice"), (stored_channel("alice", 1, "robot"), "alice", "robot")):
+        root_id = (await env.stack.client_sends(chat, "alice")).message_id
+        thread = {"channel_id": name, "channel_type": chat.type, "thread_root_message_id": str(root_id)}
+        assert (await plugin_call(env, "/message/send", **thread, from_uid=sender, payload="hi")).startswith("0 Sent(")
+        await env.until_told(f"stored {chat.id} 1 hi in {chat.id} {chat.type} {root_id}")
+        number = (await plugin_call(env, "/stream/open", **thread, from_uid=sender)).split("'")[1]
+        assert (await plugin_call(env, "/stream/write", stream_no=number, payload="word")).startswith("0 Sent(")
+        assert env.stack.effects_of(EventPush)[-1].channel == Thread(chat, root_id).channel
+        read = await plugin_call(env, "/channel/messages", channels=[thread | {"channel_id": chat.id}])
+        assert read.count(f"channel_id='{chat.id}', channel_type={chat.type}") == read.count(f"'{root_id}'") == 3
+    assert "must be the message_idstr" in await plugin_call(
+        env, "/message/send", **TO_LUNCH, thread_root_message_id="x", payload="hi"
+    )
 
 
 async def test_a_stream_of_a_plugin_is_a_message_with_events(env: Served) -> None:

@@ -13,6 +13,8 @@ from tests.support.cluster import ClusterProcesses
 from tests.support.http import ApiError, open_api
 from tests.support.waiting import until
 from tests.support.wire import PERSON, SUCCESS
+from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.constants import THREAD
 
 INDEX = "index"
 SETTINGS = {"wukong": {"slotCount": 4, "pluginsOnEachNode": [INDEX]}}
@@ -60,8 +62,12 @@ async def test_plugins_of_a_cluster_receive_every_message_although_a_node_is_kil
             with pytest.raises(ApiError, match=r'HTTP 201 \["POST", "/a"'):  # from another node
                 await api.post("/plugins/alone/a?b=c", {})
             await api.post("/user/update_plugin_no", {"uid": "robot", "plugin_no": "alone"})
-            await alice.send("robot", b"hi", kind=PERSON)
+            root_id = (await alice.send("robot", b"hi", kind=PERSON)).message_id
             await until(lambda: "received alice robot hi" in recorded_lines(cluster[1].directory / "plugins", "alone"))
+            await alice.send(Thread(ChannelId(PERSON, "robot"), root_id).id, b"reply", kind=THREAD)
+            assert f"checked in robot 1 {root_id}" in recorded_lines(cluster[2].directory / "plugins", "once")
+            received = f"received alice robot reply in robot 1 {root_id}"
+            await until(lambda: received in recorded_lines(cluster[1].directory / "plugins", "alone"))
             sent = []
             for number in range(MESSAGES):
                 if number == MESSAGES // 3:

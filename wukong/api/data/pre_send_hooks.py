@@ -111,6 +111,7 @@ async def run_hooks_for_reaction(hooks: PreSendHooks, state: State, channel: Cha
 
 
 async def _run(hooks: PreSendHooks, request: HookRequest) -> Decision:
+    request = request.in_parent(request.channel)
     if not hooks.applies_to(request):
         return STORE
     try:

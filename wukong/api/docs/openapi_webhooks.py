@@ -9,9 +9,8 @@ import msgspec
 
 from wukong.api.http.body import RawJson
 from wukong.bots.question import BotQuestion
-from wukong.channel.shapes import MessageShape
 from wukong.pre_send_hooks.messages import QuestionBody
-from wukong.webhook.payloads import BlockShape, ChangeShape, OfflineShape, ReportEventShape, SessionShape
+from wukong.webhook.payloads import BlockShape, ChangeShape, NotifyShape, OfflineShape, ReportEventShape, SessionShape
 from wukong.webhook.unread_events import UnreadShape
 
 _HELLO: Final = "eyJ0eXBlIjoxLCJjb250ZW50IjoiaGVsbG8ifQ=="
@@ -80,7 +79,7 @@ class WebhookOperation(NamedTuple):
 
 WEBHOOK_OPERATIONS: Final = (
     WebhookOperation(
-        "msg.notify", "Messages were stored", "Sent to `webhook.httpAddr`.", list[MessageShape], [_MESSAGE]
+        "msg.notify", "Messages were stored", "Sent to `webhook.httpAddr`.", list[NotifyShape], [_MESSAGE]
     ),
     WebhookOperation(
         "msg.offline",

@@ -8,7 +8,7 @@ from wukong.api.http.request import refuse_if
 from wukong.channel.messages.idempotency import message_of_events, sender_by_client_number, streamed_by_client_number
 from wukong.channel.messages.streams import has_message_stream, read_event_meta
 from wukong.channel.queries import channels_of
-from wukong.channel.schema.ids import ChannelId, shown_id
+from wukong.channel.schema.ids import ChannelId, home_of, shown_id, thread_of
 from wukong.channel.schema.row_keys import channel_of_part, channel_part
 from wukong.channel.state import State
 from wukong.constants import SETTING_STREAM
@@ -65,10 +65,10 @@ def describe_mismatch_as_v3(state: State, channel: ChannelId, client_msg_no: str
     return ""
 
 
-async def find_streamed_chat(
-    slots: Slots, uid: str, channel_type: int, client_msg_no: str, message_id: int
-) -> ChannelId | None:
-    """Find the chat in which a user has received a message with this client_msg_no. message_id: 0 if it is unknown.
+async def find_streamed_chat(slots: Slots, named: ChannelId, client_msg_no: str, message_id: int) -> ChannelId | None:
+    """Find the chat or thread in which a user has received a message with this client_msg_no.
+
+    named: as its sender names it, by that user. message_id: 0 if it is unknown.
 
     Any sender can choose the same number, so the newest streamed message counts. Raises RequestRefused if another
     stream is still being written, because its text would reach the newer message's sender.
@@ -76,13 +76,16 @@ async def find_streamed_chat(
     It searches all chats of the user each time: a cache of one node would be missing on the others.
     """
     candidates, time_slice = [], TimeSlice()
-    async for slot, parts in slots.scan_pages(channels_of, _CONVERSATIONS_PER_SLICE, uid=uid):
+    chat, thread = home_of(named), thread_of(named)
+    async for slot, parts in slots.scan_pages(channels_of, _CONVERSATIONS_PER_SLICE, uid=chat.id):
         for part in parts:
-            if (channel := channel_of_part(part)).type != channel_type:
+            if (channel := channel_of_part(part)).type != chat.type:
                 continue
+            if thread is not None:
+                channel = thread.with_parent_id(channel.id)
             state = slots.local_slot_state(slot)
-            sender, found_id = sender_by_client_number(state, part, client_msg_no)
-            if sender and shown_id(channel, sender) == uid:
+            sender, found_id = sender_by_client_number(state, channel_part(channel), client_msg_no)
+            if sender and shown_id(channel, sender) == named.id:
                 if found_id == message_id:
                     return channel
                 candidates.append(_read_candidate(state, channel, client_msg_no, found_id))

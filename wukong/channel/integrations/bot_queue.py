@@ -12,7 +12,7 @@ import msgspec
 
 from wukong.channel.commands import SendMessage
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.effects import Message, QuestionAdded, decode_message
+from wukong.channel.schema.effects import Message, QuestionAdded, ThreadReach, decode_message
 from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.channel.schema.row_keys import channel_part, prefix_end, seq_part, text_part
 from wukong.channel.schema.rows import encode
@@ -61,15 +61,17 @@ _decode_consecutive = msgspec.msgpack.Decoder(tuple[int, int]).decode
 # -- writing --
 
 
-def enqueue_for_bots(state: State, channel: ChannelId, part: bytes, is_cmd: bool, message: Message) -> None:
+def enqueue_for_bots(
+    state: State, channel: ChannelId, part: bytes, is_cmd: bool, message: Message, reach: ThreadReach | None
+) -> None:
     """Queue each accepted chat message, stored or not, for the bots among its recipients. Call while there are bots.
 
     Command messages and those of the system account are skipped. A streamed answer is empty at first, so other bots
-    do not receive it."""
+    do not receive it. reach: set for a reply."""
     is_talk = not (is_cmd or message.flags & SYNC_ONCE or message.setting & SETTING_STREAM) and channel.type != AGENT
     if not is_talk or message.from_uid in ("", state.settings.system_uid):
         return
-    uids = recipient_bots(state, channel, part, message)
+    uids = recipient_bots(state, channel, part, message) if reach is None else _reached_bots(state, reach, message)
     if not uids or not _count_bot_message(state, part, message.from_uid):
         return
     stored = message.message_seq > 0
@@ -91,6 +93,16 @@ def recipient_bots(state: State, channel: ChannelId, part: bytes, message: Messa
         members = state.bot_members(part) if channel.type != PERSON else ()
         found = state.bots.intersection(implicit_members(channel)).union(members)
     return sorted(found - {message.from_uid})
+
+
+def _reached_bots(state: State, reach: ThreadReach, reply: Message) -> list[str]:
+    """The bots of a thread's parent for which the thread exists, without the sender of a reply."""
+    part = channel_part(reach.parent)
+    uids = [uid for uid in recipient_bots(state, reach.parent, part, reply) if uid not in reach.hidden_uids]
+    if not reach.joined_before_seq:
+        return uids
+    rows = ((uid, state.user(part, uid)) for uid in uids)
+    return [uid for uid, row in rows if row is not None and row.intervals[-1].from_seq < reach.joined_before_seq]
 
 
 def _count_bot_message(state: State, part: bytes, from_uid: str) -> bool:

@@ -25,13 +25,15 @@ def reach_of(state: State, thread: Thread, parent: Head, root_seq: int) -> Threa
 
 
 def admit_reply(
-    state: State, command: SendMessage, thread: Thread, parent: Head | None, root_seq: int
+    state: State, command: SendMessage, thread: Thread, parent: Head | None, root_seq: int, *, was_member: bool
 ) -> ThreadReach | None:
-    """Who gets a reply. None if there is no such thread for its sender, or no thread can have such a message."""
+    """Who gets a reply. None if there is no such thread for its sender, or no thread can have such a message.
+
+    was_member: the reply is a bot's answer, and the thread existed for the bot when it got the question."""
     if parent is None or not root_seq or command.is_cmd or command.recipients is not None:
         return None
     reach = reach_of(state, thread, parent, root_seq)
-    may_be_hidden = (reach.joined_before_seq or reach.hidden_uids) and not command.trusted
+    may_be_hidden = (reach.joined_before_seq or reach.hidden_uids) and not (command.trusted or was_member)
     if may_be_hidden and visibility_of(state, thread.parent, command.from_uid).first_seq > root_seq:
         return None
     return reach

@@ -2,7 +2,8 @@
 
 A user's chat has at most two events in the webhook queue. A started event no longer changes, because the backend may
 have seen it. All later messages merge into one following event. The user's row in the channel has the ids of these
-events, and records what the backend has accepted since the user last read the chat.
+events, and records what the backend has accepted since the user last read the chat. A thread has no such rows, so
+each of its checks has an event of its own, as in format 13.
 """
 
 from hashlib import blake2b
@@ -11,6 +12,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from wukong.channel.commands import AddUnreadEvents, FinishReminder, StartReminder, SuspendReminders
+from wukong.channel.homes import thread_in
 from wukong.channel.integrations import webhooks
 from wukong.channel.integrations.unread_checks import UnreadCheck, delete_check, is_streamed_answer, is_waiting
 from wukong.channel.integrations.webhooks import UNREAD, ReminderProgress, WebhookRecord
@@ -53,7 +55,7 @@ def add_unread_events(state: State, command: AddUnreadEvents) -> Reply:
 
 def _queue_events(state: State, check: UnreadCheck, uids: list[str]) -> None:
     due_ms, seqs = check.due_s * SECOND_MS, (check.first_seq, check.last_seq)
-    if state.settings.format < REMINDERS_FORMAT:
+    if state.settings.format < REMINDERS_FORMAT or thread_in(state, check.channel) is not None:
         for uid in uids:
             webhooks.add_unread_event(state, check.channel, uid, due_ms, seqs)
     elif uids:
@@ -137,7 +139,7 @@ def finish_reminder(state: State, command: FinishReminder) -> Reply:
         return Reply(duplicate=True)
     webhooks.delete_unread_event(state, record.id)
     view = _view_of(state, record)
-    if (row := view.row) is None:
+    if (row := view.row) is None or view.parent is not None:
         return DONE
     row.reminder_ids = tuple(each for each in row.reminder_ids if each != record.id)
     if command.seq and command.is_first:

@@ -50,10 +50,12 @@ def unindex_replies(state: State, thread: Thread, head: Head, replies: list[Mess
         head.feed_number = 0
 
 
-def logged_replies(state: State, parent_part: bytes, ids: range, limit: int) -> list[LoggedReply]:
-    """The first replies of a chat whose ids are in a range."""
+def logged_replies(
+    state: State, parent_part: bytes, ids: range, limit: int, *, newest: bool = False
+) -> list[LoggedReply]:
+    """The first replies of a chat whose ids are in a range, or the last ones, newest first."""
     prefix = row_keys.CHANGES + parent_part + row_keys.REPLY_LOG
-    rows = state.scan(prefix + seq_part(ids.start), prefix + seq_part(ids.stop), limit=limit)
+    rows = state.scan(prefix + seq_part(ids.start), prefix + seq_part(ids.stop), limit=limit, reverse=newest)
     return [LoggedReply(int.from_bytes(key[-8:]), *_PLACE.unpack(row)) for key, row in rows]
 
 
