@@ -7,9 +7,10 @@ import sqlite3
 from contextlib import closing
 from typing import Any
 
+import msgspec
 import pytest
 
-from examples.push import store, worker
+from examples.push import notification, store, worker
 from tests.scenarios.push.environment import VENDORS, WEBHOOK_SECRET, PushEnvironment, offline_event
 from tests.scenarios.push.vendors import Reply
 from tests.support.waiting import until
@@ -190,3 +191,13 @@ async def test_a_text_is_deleted_once_it_is_sent_and_everything_else_after_a_day
     await push.start()
     await push.deliver(sent)
     assert push.fcm.texts(device) == ["noon?"]
+
+
+@pytest.mark.parametrize(("chat", "name"), [({"parent_channel_type": 1}, "alice"), ({"parent_channel_type": 2}, "lunch")])
+def test_a_reply_notifies_only_followers_and_opens_its_chat(chat: dict[str, int], name: str) -> None:
+    thread = {"channel_id": "t1/2/7/Zw", "channel_type": 13, "parent_channel_id": "lunch", "thread_root_message_id": "7"}
+    fields = offline_event(from_uid="alice", to_uids=["bob", "cy"], follower_uids=["cy"], **thread, **chat)
+    event = msgspec.convert(fields, notification.OfflineEvent)
+    assert notification.select_recipients(event) == {"cy"}
+    opened = {"channel_id": name, "channel_type": str(chat["parent_channel_type"]), "thread_root_message_id": "7"}
+    assert notification.build_notification(event).data.items() >= opened.items()

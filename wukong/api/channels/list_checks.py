@@ -68,6 +68,7 @@ async def check_removal(body: Any, data: bytes) -> str:
 
 async def check_clearing(body: Any, data: bytes) -> str:
     """Check a request that removes everyone."""
+    _refuse_thread(body)
     refuse_if(
         _lists_users(read_fields(data)) or len(data) > PARSED_LIMIT_BYTES,
         "this endpoint removes everyone, so it takes no list; to remove some users, use the endpoint without `_all`",
@@ -88,10 +89,14 @@ async def check_flags(body: Any, data: bytes) -> str:
     """Check a request that only sets a channel's flags. Back ends may send it the same body as to /channel."""
     if not _lists_users(fields := read_fields(data)):
         return ""
-    if thread_of(body.channel) is not None:
-        raise thread_refusal()
+    _refuse_thread(body)
     refuse_if(fields.keys().isdisjoint(_FLAGS), f"this endpoint only sets flags; {_CHANGE_MEMBERS}")
     return f"The listed users were ignored; {_CHANGE_MEMBERS}."
+
+
+def _refuse_thread(body: Any) -> None:
+    if thread_of(body.channel) is not None:
+        raise thread_refusal()
 
 
 async def _check_optional_list(body: Any, data: bytes, *, replaces: bool) -> str:
