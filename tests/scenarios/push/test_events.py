@@ -193,9 +193,16 @@ async def test_a_text_is_deleted_once_it_is_sent_and_everything_else_after_a_day
     assert push.fcm.texts(device) == ["noon?"]
 
 
-@pytest.mark.parametrize(("chat", "name"), [({"parent_channel_type": 1}, "alice"), ({"parent_channel_type": 2}, "lunch")])
+@pytest.mark.parametrize(
+    ("chat", "name"), [({"parent_channel_type": 1}, "alice"), ({"parent_channel_type": 2}, "lunch")]
+)
 def test_a_reply_notifies_only_followers_and_opens_its_chat(chat: dict[str, int], name: str) -> None:
-    thread = {"channel_id": "t1/2/7/Zw", "channel_type": 13, "parent_channel_id": "lunch", "thread_root_message_id": "7"}
+    thread = {
+        "channel_id": "t1/2/7/Zw",
+        "channel_type": 13,
+        "parent_channel_id": "lunch",
+        "thread_root_message_id": "7",
+    }
     fields = offline_event(from_uid="alice", to_uids=["bob", "cy"], follower_uids=["cy"], **thread, **chat)
     event = msgspec.convert(fields, notification.OfflineEvent)
     assert notification.select_recipients(event) == {"cy"}
