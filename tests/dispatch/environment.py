@@ -101,7 +101,7 @@ class DispatchEnvironment:
         """Start a session for a member of GROUP."""
         self.registry.by_number[number] = make_session(number, uid, version=version, via_json=via_json)
         self.registry.start(number, 0)
-        self.dispatcher.join_audiences(self.registry.by_number[number], [GROUP])
+        self.dispatcher.join_audiences(self.registry.by_number[number], {GROUP: 0})
 
     def end(self, number: int, why: str) -> None:
         self.dispatcher.end_session(self.registry.by_number[number], why)
