@@ -47,7 +47,9 @@ async def answer(bot: im.Client, message: im.Message) -> None:
     number = f"echo-{message.message_id}"
     while True:
         try:
-            await bot.send(message.channel_id, message.channel_type, reply, client_msg_no=number)
+            # The answer to a reply goes to its thread.
+            chat, root_id = (message.channel_id, message.channel_type), message.thread_root_message_id
+            await bot.send(*chat, reply, thread_root_message_id=root_id, client_msg_no=number)
         except im.SendTimeout:
             # Safe with the same number: the server stores it once.
             continue

@@ -445,7 +445,7 @@ def test_one_admin_client_in_several_event_loops() -> None:
 @pytest.mark.parametrize("body", FOREIGN_BODIES)
 async def test_no_method_takes_another_servers_200_for_success(body: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admin_edits, "RETRY_DELAYS_S", ())
-    lists = {"uids": ["u"], "subscribers": ["u"], "channels": [("g", 2)], "file": __file__}
+    lists = {"uids": ["u"], "subscribers": ["u"], "channels": [("g", 2)], "file": __file__, "root_message_ids": [1]}
     async with FakeServer() as api, AdminClient(api.url) as admin:
         api.answers, api.other_answer = {}, (200, body)
         for name, method in inspect.getmembers(admin, inspect.iscoroutinefunction):

@@ -7,6 +7,7 @@ import asyncio
 import contextlib
 import uuid
 from collections import defaultdict
+from copy import deepcopy
 from functools import partial
 from random import Random
 
@@ -30,7 +31,7 @@ from wukong.client import (
     sign_token,
     sync,
 )
-from wukong.client.catch_up import changes, chat_list, recovery
+from wukong.client.catch_up import changes, chat_list, recovery, replies
 
 GROUP, PERSON, ROOMS = ChannelType.GROUP, ChannelType.PERSON, (ChannelType.LIVE, ChannelType.TEMP)
 SECRET, TOKEN = "a secret that signs the tokens of this test", "an-operator-s-token"
@@ -42,6 +43,8 @@ SETTINGS = {
 }
 NO_RATE_LIMIT = changed("wukong.limits.CALL_UNITS_AT_ONCE", 100_000)
 STEPS_COUNT = 100
+REPLIES = "replies"
+"""The replies in all threads of a chat have the key (channel_id, channel_type, REPLIES)."""
 
 
 def short_server_pages(seed):
@@ -88,6 +91,8 @@ class User:
                 if self.start == "now" or command not in self.old_commands:
                     self.commands.add(command)
                 self.commands_of_run.append(command)
+            elif message.thread_root_message_id:
+                self.received[message.channel_id, message.channel_type, REPLIES].append(message.message_id)
             else:
                 self.received[message.channel_id, message.channel_type].append(message.message_id)
             await self.is_reading.wait()
@@ -163,6 +168,8 @@ class Site:
         ]
         self.members = {(f"g{number}-{run}", kind): set() for number, kind in enumerate((GROUP, GROUP, GROUP, *ROOMS))}
         self.denied = defaultdict(set)
+        # The ids of each chat's messages. A one-to-one chat has the key (sender, PERSON, uid).
+        self.roots = defaultdict(list)
 
     def set_members(self, chat, users):
         for user in self.members[chat] - users:
@@ -175,21 +182,31 @@ class Site:
         print("    stored", chat, sent.message_seq, sent.message_id)
         for user in users:
             user.allowed[chat].add(sent.message_id)
-            # The list that HTTP reads has no rooms.
-            if user.calls or chat[1] not in ROOMS:
+            # The list that HTTP reads has neither rooms nor replies.
+            if user.calls or (chat[1] not in ROOMS and REPLIES not in chat):
                 user.required[chat].add(sent.message_id)
 
-    async def store(self, channel_id, channel_type, sender):
-        options = {"from_uid": sender, "client_msg_no": uuid.uuid4().hex}
+    async def store(self, channel_id, channel_type, sender, root_id=0):
+        options = {"from_uid": sender, "client_msg_no": uuid.uuid4().hex, "thread_root_message_id": root_id}
         return await retry(self.admin.send_message, channel_id, channel_type, "hi", **options)
 
     async def send(self, user, chat):
         for sent in await asyncio.gather(*(self.store(*chat, "x") for _ in range(self.random.randint(1, 4)))):
             self.expect(self.members[chat], chat, sent)
+            self.roots[chat] += [sent.message_id] * (chat[1] == GROUP)
+        await self.send_replies(user, chat, self.random.randint(0, 2))
+
+    async def send_replies(self, user, chat, count=5):
+        roots = self.random.choices(self.roots[chat], k=count) if self.roots[chat] else []
+        for sent in await asyncio.gather(*(self.store(*chat, "x", root_id) for root_id in roots)):
+            self.expect(self.members[chat], (*chat, REPLIES), sent)
 
     async def send_directly(self, user, chat):
         sender = self.random.choice(["", "x", "y"])
-        self.expect([user], (sender, PERSON), await self.store(user.uid, PERSON, sender))
+        self.expect([user], (sender, PERSON), sent := await self.store(user.uid, PERSON, sender))
+        (roots := self.roots[sender, PERSON, user.uid]).append(sent.message_id)
+        sent = await self.store(user.uid, PERSON, sender, self.random.choice(roots))
+        self.expect([user], (sender, PERSON, REPLIES), sent)
 
     async def begin_chats(self, user, chat):
         for _ in range(self.random.randint(1, 6)):
@@ -218,6 +235,17 @@ class Site:
             self.expect(self.members[chat], chat, sent)
             user.required[chat].discard(sent.message_id)
             user.read_ids[chat] = sent.message_id
+
+    async def reply_in_thread(self, user, chat):
+        """The user's program sends a reply, and then another device of theirs does."""
+        if user in self.members[chat] - self.denied[chat] and self.roots[chat]:
+            await user.resume()
+            key, root_id = (*chat, REPLIES), self.random.choice(self.roots[chat])
+            sent = await user.client.send(*chat, "hi", thread_root_message_id=root_id, timeout=TIMEOUT_S)
+            self.expect(self.members[chat], key, sent)
+            user.required[key].discard(sent.message_id)
+            if self.random.random() < 0.5:
+                self.expect(self.members[chat], key, await self.store(*chat, user.uid, root_id))
 
     async def read_on_another_device(self, user, chat):
         if user.allowed[chat] and chat[1] == GROUP:
@@ -266,7 +294,7 @@ class Site:
         await self.disconnect_all()
         await self.nodes[0].take_snapshot()
         stored_ids = {each for user in self.users for ids in user.allowed.values() for each in ids}
-        self.snapshot = stored_ids, dict(self.members), dict(self.denied)
+        self.snapshot = stored_ids, dict(self.members), dict(self.denied), deepcopy(self.roots)
         for user in self.random.sample(self.users, 2):
             await user.resume()
 
@@ -278,8 +306,8 @@ class Site:
                 await user.client.wait_for(State.CONNECTING)
                 user.has_missed_rollback = True
         await self.nodes[0].roll_back(raises_epoch=self.random.random() < 0.3)
-        stored_ids, members, denied = self.snapshot
-        self.denied = defaultdict(set, denied)
+        stored_ids, members, denied, roots = self.snapshot
+        self.denied, self.roots = defaultdict(set, denied), deepcopy(roots)
         for chat, users in members.items():
             self.set_members(chat, set(users))
         for user in self.users:
@@ -324,6 +352,7 @@ class Site:
         """incidents: the functions that are awaited before the steps with these numbers."""
         steps = [self.send] * 6 + [self.add] * 2 + [self.remove, self.rejoin, self.visit, self.reset]
         steps += [self.send_directly, self.begin_chats, self.read_on_another_device, self.deny_or_allow]
+        steps += [self.send_replies]
         steps += [self.send_commands] * has_commands
         for _ in range(self.random.randrange(15)):
             await self.take_step(steps)
@@ -332,7 +361,7 @@ class Site:
                 await self.send_commands(user, None)
             await self.start(user)
         steps += [self.resume, self.check, self.drop_connection] * 2
-        steps += [self.reply, self.pause_reading, self.stop, self.restart]
+        steps += [self.reply, self.reply_in_thread, self.pause_reading, self.stop, self.restart]
         for number in range(STEPS_COUNT):
             if number in incidents:
                 print(incidents[number].__name__)
@@ -345,6 +374,7 @@ class Site:
             for user in self.users:
                 await self.add(user, chat)
             await self.send(None, chat)
+            await self.send_replies(None, chat, 1)
         for user in self.users:
             await user.check()
 
@@ -382,7 +412,7 @@ async def compare_with_model(nodes, seed):
 @pytest.fixture(autouse=True)
 def short_pages(monkeypatch, seed):
     messages_count, chats_count, backlog_count = Random(seed).choices(range(1, 6), k=3)
-    for module in (sync, recovery, changes):
+    for module in (sync, recovery, changes, replies):
         monkeypatch.setattr(module, "PAGE_COUNT", messages_count)
     monkeypatch.setattr(sync, "CHATS_PAGE_COUNT", chats_count)
     monkeypatch.setattr(chat_list, "PAGE_LIMIT_COUNT", chats_count)

@@ -31,7 +31,7 @@ class Text(str):
 async def test_no_method_of_the_admin_client_changes_an_id(server: FakeServer) -> None:
     server.answers.clear()
     server.other_answer = (400, "no")
-    by_name = {"file": b"x", "channels": [("g", 2)], "payload": "x", "data": {}}
+    by_name = {"file": b"x", "channels": [("g", 2)], "payload": "x", "data": {}, "root_message_ids": [1]}
     by_type = {str: "x", int: 2, Iterable[str]: ["x"]}
     async with AdminClient(server.url) as admin:
         for method in (getattr(admin, name) for name in METHODS):

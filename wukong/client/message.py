@@ -45,7 +45,7 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     from_uid: str
     """Empty for the system account."""
     message_seq: int
-    """Position in the channel, from 1; 0 if the message is not stored. Only an import leaves gaps."""
+    """Position in the channel, from 1; 0 if the message is a reply or is not stored. Only an import leaves gaps."""
     message_id: int
     client_msg_no: str
     timestamp: int
@@ -88,6 +88,10 @@ class Message(msgspec.Struct, frozen=True, gc=False, kw_only=True):
     """With the status `error`: what the writer has reported, if anything."""
     is_stream_finished: bool = False
     """For a streamed message that was fetched: whether `stream.finish` has ended all of its lanes."""
+    thread_root_message_id: int = 0
+    """For a reply in a thread: the id of the message that the thread answers. `channel_id` names that one's chat."""
+    thread_seq: int = 0
+    """For a stored reply: its position in the thread, from 1."""
 
     @property
     def no_persist(self) -> bool:
@@ -114,7 +118,7 @@ class Sent(msgspec.Struct, frozen=True, gc=False):
     """Result of `Client.send`: the server has accepted the message."""
 
     message_seq: int
-    """0 if the message is not stored (no_persist)."""
+    """0 if the message is not stored (no_persist). For a reply, its `thread_seq`."""
     message_id: int
     client_msg_no: str
 
@@ -128,6 +132,9 @@ class Hint(msgspec.Struct, frozen=True, gc=False):
     channel_type: int
     message_id: int
     message_seq: int
+    """0 for a reply, which has the next two fields instead, as in `Message`."""
+    thread_root_message_id: int = 0
+    thread_seq: int = 0
 
 
 class State(Enum):

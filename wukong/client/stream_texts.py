@@ -11,7 +11,7 @@ import zlib
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -21,7 +21,7 @@ from wukong.client.connection.calls import Caller
 from wukong.client.errors import ApiRefused, ApiUnavailable
 from wukong.client.message import Message
 from wukong.client.models import MessageRow
-from wukong.client.requests import channel_body
+from wukong.client.thread_names import call_body, root_field
 from wukong.constants import PERSON, SETTING_STREAM, SYSTEM_UID
 from wukong.limits import MIB
 from wukong.protocol.packets import Event
@@ -38,8 +38,8 @@ _MAIN, _FINISH_LANE = "main", "__finish__"
 _DELTA, _SNAPSHOT, _FINISH = "stream.delta", "stream.snapshot", "stream.finish"
 _ENDS_BY_STATUS: Final = {"closed": "stream.close", "error": "stream.error", "cancelled": "stream.cancel"}
 
-_Key = tuple[str, int, str]
-"""(channel_id, channel_type, client_msg_no)"""
+_Key = tuple[str, int, str, int]
+"""(channel_id, channel_type, client_msg_no, thread_root_message_id)"""
 
 
 class _Data(msgspec.Struct):
@@ -53,6 +53,7 @@ class _Data(msgspec.Struct):
     msg_event_seq: int = 0
     payload: object = None
     text_offset: int | None = None
+    thread_root_message_id: Annotated[str, msgspec.Meta(pattern="^[0-9]{1,19}$")] = "0"
 
     def text_in(self, name: str) -> bytes | None:
         fields = self.payload if isinstance(self.payload, dict) else {}
@@ -132,15 +133,16 @@ class StreamTexts:
 
     def handle_message(self, message: Message) -> None:
         """Follow a pushed streamed message, or pass on the text of a fetched one."""
-        if not message.message_seq or not message.setting & SETTING_STREAM or message.recalled:
+        seq = message.message_seq or message.thread_seq
+        if not seq or not message.setting & SETTING_STREAM or message.recalled:
             return
-        key = message.channel_id, message.channel_type, message.client_msg_no
+        key = message.channel_id, message.channel_type, message.client_msg_no, message.thread_root_message_id
         stream = self._find_or_add(key)
-        if not message.synced and 0 < stream.message_seq < message.message_seq:
+        if not message.synced and 0 < stream.message_seq < seq:
             # A later message has the same client_msg_no. The read tells whether it continues the stream.
             stream.is_final = stream.has_ended = stream.has_finished = False
             self._mark_stale(key)
-        stream.message_seq = message.message_seq
+        stream.message_seq = seq
         if message.stream_status in _ENDS_BY_STATUS:
             self._complete(stream, message, stream.event_seq)
         elif message.synced:
@@ -156,7 +158,7 @@ class StreamTexts:
         # An event names the chat as its writer has.
         is_to_user = (data.channel_id, data.channel_type) == (self._uid, PERSON)
         channel_id = position_id(data.from_uid if is_to_user else data.channel_id, data.channel_type, self._uid)
-        key = channel_id or "", data.channel_type, data.client_msg_no
+        key = channel_id or "", data.channel_type, data.client_msg_no, int(data.thread_root_message_id)
         has_beginning = key in self._streams or (data.event_key, data.text_offset) == (_MAIN, 0)
         stream = self._find_or_add(key)
         if has_beginning and key not in self._stale and not stream.has_gap_before(data):
@@ -194,7 +196,7 @@ class StreamTexts:
     async def _read(self, key: _Key, seq: int) -> MessageRow | None:
         """Returns None if the message is not stored, was recalled, or is hidden from the user."""
         where = {"above": seq - 1, "limit": 1, "as_member": True} if seq else {"limit": SEARCH_LIMIT_COUNT}
-        body = channel_body(history_id(*key[:2]), key[1], counts=0, **where)
+        body = call_body(key[0], key[1], counts=0, **root_field(key[3]), **where)
         try:
             rows = (await self._caller.call(_Page, "history", body)).messages
         except ApiRefused:
@@ -260,6 +262,7 @@ def _make_event(event_type: str, message: Message, event_seq: int, status: str =
         "event_key": _MAIN,
         "msg_event_seq": event_seq,
         "stream_status": status,
+        **root_field(message.thread_root_message_id),
     }
     data |= {name: value for name, value in more.items() if value is not None}
     return Event("", event_type, time.time_ns() // 1_000_000, msgspec.json.encode(data))

@@ -3,20 +3,19 @@
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from wukong.client.admin_edits import CONFLICTS_LIMIT_COUNT
 from wukong.client.catch_up.bisection import find_first_newer
-from wukong.client.chat_names import history_id
 from wukong.client.connection.calls import CALLS_OFF_CODES, Caller
 from wukong.client.errors import ApiRefused, SyncRefused
 from wukong.client.message import Message, Payload, payload_bytes
-from wukong.client.models import Changed, ChangedResponse, ChangeRowsPage, ChangesPage, MessageRow
-from wukong.client.requests import Json, channel_body
+from wukong.client.models import Changed, ChangedResponse, ChangeRowsPage, ChangesPage, MessageRow, ThreadRowsPage
 from wukong.client.sync import PartOfPage
+from wukong.client.thread_names import call_body, root_field
 
 _RECENT_COUNT: Final = 10
 """An edit looks for its message among this many of the newest, before it searches the history."""
@@ -33,8 +32,18 @@ class CommandRow(MessageRow, frozen=True, gc=False, kw_only=True):
     """None: the node has ignored the cursor."""
 
 
-def _chat_body(channel_id: str, channel_type: int, **more: object) -> Json:
-    return channel_body(history_id(channel_id, channel_type), channel_type, **more)
+class _Replies(msgspec.Struct, frozen=True):
+    messages: list[MessageRow]
+    after: int
+    more: bool
+
+
+class RepliesPage(NamedTuple):
+    """Replies in all threads of a chat, by id. after: the id up to which the page is complete."""
+
+    messages: list[Message]
+    after: int
+    more: bool
 
 
 @contextmanager
@@ -50,19 +59,40 @@ def _final_refusals() -> Iterator[None]:
 
 
 class CallProvider:
-    """A `ChangeProvider` over the client's connection, with the history and the command messages."""
+    """A `ChangeProvider` over the client's connection, with the history, replies and command messages."""
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
 
     async def _history(self, channel_id: str, channel_type: int, **fields: object) -> _History:
-        return await self._caller.call(_History, "history", _chat_body(channel_id, channel_type, counts=0, **fields))
+        return await self._caller.call(_History, "history", call_body(channel_id, channel_type, counts=0, **fields))
 
     async def pull(self, channel_id: str, channel_type: int, after_seq: int, limit: int) -> Sequence[Message]:
         with _final_refusals():
             page = await self._history(channel_id, channel_type, above=after_seq, limit=limit, as_member=True)
         rows = [replace(row.to_message(), channel_id=channel_id, synced=True) for row in page.messages]
         return PartOfPage(rows) if rows and page.more else rows
+
+    async def replies(self, channel_id: str, channel_type: int, after_id: int, limit: int) -> RepliesPage:
+        body = call_body(channel_id, channel_type, after=str(after_id), limit=limit)
+        with _final_refusals():
+            page = await self._caller.call(_Replies, "replies", body)
+        return RepliesPage([replace(row.to_message(), synced=True) for row in page.messages], page.after, page.more)
+
+    async def first_unread_replies(self, channel_id: str, channel_type: int) -> dict[int, int]:
+        """Return the id of the first unread reply in each of a chat's threads, by the id of its root."""
+        found, body = {}, call_body(channel_id, channel_type, unread=True, preview_bytes=0)
+        with _final_refusals():
+            while True:
+                page = await self._caller.call(ThreadRowsPage, "threads", body)
+                for thread in page.threads:
+                    root_id = thread.root_message_id
+                    where = root_field(root_id) | {"above": thread.read_seq, "limit": 1}
+                    for row in (await self._history(channel_id, channel_type, **where)).messages:
+                        found[root_id] = row.message_id
+                if not page.next:
+                    return found
+                body["cursor"] = page.next
 
     async def commands(self, body: Mapping[str, object]) -> list[CommandRow]:
         with _final_refusals():
@@ -71,7 +101,7 @@ class CallProvider:
     async def changes(self, channel_id: str, channel_type: int, cursor: str) -> ChangesPage:
         with _final_refusals():
             rows = await self._caller.call(
-                ChangeRowsPage, "changes", _chat_body(channel_id, channel_type, cursor=cursor)
+                ChangeRowsPage, "changes", call_body(channel_id, channel_type, cursor=cursor)
             )
         page = rows.to_page()
         return replace(page, messages=[replace(row, channel_id=channel_id) for row in page.messages])
@@ -79,7 +109,7 @@ class CallProvider:
     async def edit(
         self, channel_id: str, channel_type: int, message_id: int, payload: Payload, expected_version: int | None
     ) -> Changed:
-        edit = _chat_body(channel_id, channel_type, message_id=str(message_id), payload=payload_bytes(payload))
+        edit = call_body(channel_id, channel_type, message_id=str(message_id), payload=payload_bytes(payload))
         conflicts_left = CONFLICTS_LIMIT_COUNT if expected_version is None else 1
         while True:
             newest = await self._history(
@@ -111,5 +141,5 @@ class CallProvider:
         return await find_first_newer(pull, range(1, later.message_seq), message_id - 1)
 
     async def recall(self, channel_id: str, channel_type: int, message_id: int) -> Changed:
-        body = _chat_body(channel_id, channel_type, message_id=str(message_id))
+        body = call_body(channel_id, channel_type, message_id=str(message_id))
         return (await self._caller.call(ChangedResponse, "recall", body)).data

@@ -20,7 +20,7 @@ REPEATS_LIMIT_COUNT: Final = 3
 """Repetitions of a call whose outcome is unknown."""
 REPEATABLE_CALLS: Final = frozenset({
     "sync", "history", "messages", "changes", "pins", "members", "presence", "search", "blocked", "mutes", "reports",
-    "file_urls", "edit", "recall",
+    "file_urls", "replies", "threads", "edit", "recall",
 })  # fmt: skip
 """Reads, and changes that the server applies only once. Repeating another call could undo a newer change."""
 CALLS_OFF_CODES: Final = ("calls_off", "token_not_checked", "not_granted", "unknown_call")
