@@ -27,7 +27,7 @@ from aiohttp.test_utils import TestClient, TestServer
 
 from tests.support.binary_client import connect
 from tests.support.server import ROOT, ServerProcess, free_ports
-from wukong.client import AdminClient, Client, SendRefused, text_payload
+from wukong.client import AdminClient, Client, SendRefused, text_payload, thread_channel
 from wukong.config import config_keys
 from wukong.limits import MAX_EDIT_BYTES
 from wukong.webhook.signature import signed_headers
@@ -355,10 +355,18 @@ async def test_ai_bot_streams_answers_and_remembers_the_conversation(node: Serve
             for channel in (("helper", 1), ("models", 2)):
                 await admin.send_message(*channel, text_payload(f"question {number}"), from_uid="ann")
                 await until_written(admin, channel, 2 * number)
+        for channel in (("helper", 1), ("models", 2)):
+            thread = thread_channel(*channel, (await admin.sync_messages("ann", *channel)).messages[1].message_id)
+            for number in (1, 2):
+                await admin.send_message(*thread, text_payload(f"reply {number}"), from_uid="ann")
+                await until_written(admin, thread, 2 * number)
     assert {key for _, key in requests} == {"Bearer k"}
     direct, group = ([each["content"] for each in body["messages"][1:]] for body, _ in requests[2:4])
     assert direct == ["question 1", "answer 1", "question 2"]
     assert group == ["ann: question 1", "answer 2", "ann: question 2"]
+    direct, group = ([each["content"] for each in body["messages"][1:]] for body, _ in requests[5::2])
+    assert direct == ["[in reply to helper: answer 1]\nreply 1", "answer 5", "reply 2"]
+    assert group == ["ann: [in reply to helper: answer 2]\nann: reply 1", "answer 7", "ann: reply 2"]
 
 
 async def test_ai_bot_alternates_roles_and_survives_refusals(node: ServerProcess) -> None:
