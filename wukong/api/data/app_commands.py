@@ -13,7 +13,7 @@ from wukong.channel.messages.changes import read_pins
 from wukong.channel.messages.views.chat_view import view_of
 from wukong.channel.messages.views.dialects import STORED
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.ids import ChannelId, shown_id, stored_channel
+from wukong.channel.schema.ids import ChannelId, home_of, shown_id, stored_channel, thread_of
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.users.conversation_reads import read_conversation
 from wukong.channel.users.presence import is_online
@@ -56,6 +56,8 @@ class AppCommands:
     async def announce_recall(self, channel: ChannelId, message: Message, revoker: str) -> None:
         """Make apps remove a message that was recalled or erased. Stored, for the apps that are offline."""
         content = {"cmd": "messageRevoke", "param": {"message_id": str(message.message_id)}}
+        # A thread has no command messages, and apps find the message by its id.
+        channel = home_of(channel)
         # In a chat of two, apps take the sender for the name of the chat.
         is_outsider = channel.type == PERSON and revoker not in channel.id.split("@")
         sender = message.from_uid if is_outsider else revoker
@@ -77,7 +79,7 @@ class AppCommands:
             await self._send(own_chat, system_uid, NO_PERSIST, "", {"cmd": "unreadClear", "param": param})
 
     async def _send(self, channel: ChannelId, sender: str, flags: int, number: str, content: dict[str, Any]) -> None:
-        if not self._is_enabled:
+        if not self._is_enabled or thread_of(channel) is not None:
             return
         payload = msgspec.json.encode({"type": _COMMAND_PAYLOAD_TYPE, **content})
         try:

@@ -5,11 +5,11 @@ from typing import NamedTuple
 from wukong.api.data.slots import Slots, check_id
 from wukong.api.http.request import CHANNEL_ID_MISSING, CHANNEL_TYPE_ZERO, refuse_if
 from wukong.channel.queries import channels_with_id
-from wukong.channel.schema.ids import ChannelId, named_channel, sorted_channel, split_pair
+from wukong.channel.schema.ids import ChannelId, home_of, named_channel, sorted_channel, split_pair
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Settings
 from wukong.channel.state import State
-from wukong.constants import AGENT, GROUP, PERSON
+from wukong.constants import AGENT, GROUP, PERSON, THREAD
 from wukong.limits import MAX_CHANNEL_TYPE
 
 _LACKS_UID = "channel_id must contain both uids for a one-to-one chat, such as alice@bob"
@@ -49,6 +49,11 @@ def log_for_user(channel_id: str, channel_type: int, uid: str, settings: Setting
     return ChannelLog(channel_for_user(plain, channel_type, uid), is_cmd)
 
 
+def with_both_uids(channel_id: str, channel_type: int, uid: str) -> str:
+    """Convert a user's id of a thread in a one-to-one chat to the stored one. All other ids stay as they are."""
+    return named_channel(channel_id, channel_type, uid).id if uid and channel_type == THREAD else channel_id
+
+
 def parse_channel(channel_id: str, channel_type: int) -> ChannelId:
     """Validate a stored channel id and type from an import, a restore or an operator, and return the ChannelId.
 
@@ -64,7 +69,8 @@ def parse_operator_channel(channel_id: str, channel_type: int) -> ChannelId:
     `alice@` is valid, because versions before 0.14 stored her replies to the system account there.
     """
     channel = parse_channel(channel_id, channel_type)
-    refuse_if(channel.type == PERSON and ("@" not in channel.id or channel.id == "@"), _LACKS_UID)
+    chat = home_of(channel)
+    refuse_if(chat.type == PERSON and ("@" not in chat.id or chat.id == "@"), _LACKS_UID)
     return channel
 
 
