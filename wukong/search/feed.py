@@ -11,15 +11,16 @@ streams, so that they are read again if it may have missed their events.
 """
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import islice
+from itertools import batched, islice
 from typing import Final
 
 from wukong.channel.messages.changes import NUMBERS_PER_SCAN, feed_entries, last_change
 from wukong.channel.messages.idempotency import seqs_by_client_number
 from wukong.channel.messages.messages import ERASED, messages_up_to_size, stored_message
 from wukong.channel.messages.streams import MAIN_LANE, read_event_meta
+from wukong.channel.messages.threads.feeds import fed_threads
 from wukong.channel.queries import channel_heads
 from wukong.channel.schema.effects import (
     Effect,
@@ -32,11 +33,11 @@ from wukong.channel.schema.effects import (
     MessagesImported,
     MessagesRemoved,
 )
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, Thread, thread_of
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
 from wukong.channel.shapes import stream_text
-from wukong.constants import SETTING_STREAM
+from wukong.constants import SETTING_STREAM, THREAD
 from wukong.limits import MIB, SECOND_MS, slot_share
 from wukong.node.node import Node
 from wukong.search.keys import channel_from_key, index_key, message_order
@@ -209,6 +210,8 @@ class IndexFeed:
             return 0
         seq, order = message.message_seq, message_order(message)
         request = AddMessage(index_key(channel), seq, order, message.from_uid, message.payload)
+        if channel.type == THREAD and (thread := thread_of(channel)) is not None:
+            request.parent = index_key(thread.parent)
         if message.setting & SETTING_STREAM and message.client_msg_no:
             state = self._node.state_of(channel.id)
             request.stream_text = stream_text(state, channel, message)
@@ -283,15 +286,14 @@ class IndexFeed:
         self.is_current.set()
 
     async def complete_channels(self, channels: Sequence[ChannelId]) -> None:
-        """Before a search, index what the index has missed of its channels. Raises Unavailable."""
+        """Before a search, index what the index has missed of its channels and their threads. Raises Unavailable."""
         pace = TimeSlice()
         self.flush()
-        for start in range(0, len(channels), CHANNELS_PER_PAGE):
+        for page in self._pages_with_threads(channels):
             if self.is_current.is_set():
                 return
             if len(self._ahead) >= REMEMBERED_LIMIT_COUNT:
                 self._ahead.clear()
-            page = channels[start : start + CHANNELS_PER_PAGE]
             for channel in page:
                 if not self._is_checked(channel):
                     self._ahead.add(channel)
@@ -299,6 +301,20 @@ class IndexFeed:
                         self._check(self._node.slot(channel.id), channel, head)
             await self._catch_up(page, pace)
             await pace.yield_if_expired()
+
+    def _pages_with_threads(self, channels: Sequence[ChannelId]) -> Iterator[Sequence[ChannelId]]:
+        """Yield channels and their threads in pages, which may be empty. The caller may pause after each."""
+        for page in batched(channels, CHANNELS_PER_PAGE):
+            yield page
+            for channel in page:
+                part, first = channel_part(channel), 1
+                # Oldest first, because a reply moves its thread to the end of the feed.
+                while head := (state := self._node.state_of(channel.id)).peek_head(part):
+                    if head.root_seq or first > head.feed_number:
+                        break
+                    numbers = range(first, min(first + NUMBERS_PER_SCAN, head.feed_number + 1))
+                    yield [Thread(channel, root_id).channel for _, root_id in fed_threads(state, part, numbers)]
+                    first = numbers.stop
 
     async def catch_up_channel(self, channel: ChannelId, pace: TimeSlice) -> None:
         """Index what the index has missed of a channel, and return when it is not behind. Raises Unavailable."""

@@ -1,15 +1,17 @@
-"""The call `search`: finds messages by their words, in one chat or in all chats of the user."""
+"""The call `search`: finds messages by their words, in a thread, in one chat or in all chats of the user."""
 
 from typing import Annotated, Final
 
 import msgspec
 
 from wukong.api.data.text_search import TextQuery
+from wukong.api.http.request import refuse_if
 from wukong.api.user_calls.answers import NEXT_CURSOR, AnswerList, shape_for_user
 from wukong.api.user_calls.context import Call
-from wukong.api.user_calls.fields import OptionalChatFields
+from wukong.api.user_calls.fields import OptionalChatFields, resolve_thread
 from wukong.channel.messages.views.access import Action
-from wukong.channel.schema.ids import ChannelId, shown_id, stray_channel
+from wukong.channel.schema.ids import ChannelId, home_of, shown_id, stray_channel
+from wukong.channel.schema.rows import Settings
 from wukong.channel.shapes import MessageShape
 from wukong.errors import RequestRefused
 
@@ -20,6 +22,14 @@ TEXT_LIMIT_CHARS: Final = 256
 class SearchFields(OptionalChatFields, kw_only=True):
     text: Annotated[str, msgspec.Meta(max_length=TEXT_LIMIT_CHARS)]
     cursor: Annotated[str, msgspec.Meta(pattern=r"^[0-9]{0,19}\Z")] | None = None
+    thread_root_message_id: str | None = None
+
+    def channel(self, uid: str, settings: Settings) -> ChannelId | None:
+        chat, root = super().channel(uid, settings), self.thread_root_message_id
+        refuse_if(
+            chat is None and bool(root), "to search a thread, also send the channel_id and channel_type of its chat"
+        )
+        return chat and resolve_thread(chat, root)
 
 
 class SearchAnswer(msgspec.Struct):
@@ -45,9 +55,10 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
     stray = stray_channel(call.uid)
 
     def may_read(each: ChannelId) -> bool:
-        if call.is_searched is not None and not call.is_searched(shown_id(each, call.uid), each.type):
+        chat = home_of(each)
+        if call.is_searched is not None and not call.is_searched(shown_id(chat, call.uid), chat.type):
             return False
-        return each != stray and call.local_access(each).may(Action.SEARCH)
+        return chat != stray and call.local_access(each).may(Action.SEARCH)
 
     before = int(fields.cursor or 0)
     query = TextQuery(fields.text, call.uid, channel, before_order=before, limit=HITS_LIMIT_COUNT, may_read=may_read)
@@ -56,7 +67,7 @@ async def search(call: Call, fields: SearchFields) -> SearchAnswer:
     next_order, is_incomplete = found.next_order, found.is_incomplete
     for hit in found.hits:
         shape = shape_for_user(call.slots, hit.channel, hit.message, call.uid)
-        await page.add(msgspec.structs.replace(shape, channel_id=shown_id(hit.channel, call.uid)))
+        await page.add(msgspec.structs.replace(shape, channel_id=shown_id(home_of(hit.channel), call.uid)))
         if page.is_full and hit is not found.hits[-1]:
             # The remaining hits can be read now, so only a later page reaches the end of the index.
             next_order, is_incomplete = hit.order, False

@@ -51,6 +51,9 @@ const fetchPage = (query, cursor) =>
       })
     : get("/web/message/newest", { cursor });
 
+/** A search for a user names the chat of a reply, but explaining and deleting it need its thread. */
+const inOwnChannel = (row) => (row.thread_channel_id ? { ...row, channel_id: row.thread_channel_id, channel_type: 13, message_seq: row.thread_message_seq } : row);
+
 /** Fetch the page after `previous`. A search for words skips empty pages, and ends with an empty one if its index lacks messages. */
 async function fetchNext(query, previous) {
   let page = previous;
@@ -91,7 +94,7 @@ function Found({ query, isAdmin, changed }) {
           <${Table}
             isFeed
             label=${t("Messages")}
-            rows=${pages.flatMap((each) => each.messages)}
+            rows=${pages.flatMap((each) => each.messages).map(inOwnChannel)}
             empty=${isNewest ? (is_partial ? t("No recent messages.") : t("No messages yet.")) : cursor || isIncomplete ? t("Nothing yet.") : t("No matching messages.")}
             columns=${[
               columns.time(),
