@@ -16,6 +16,7 @@ from wukong.api.http.fields import CHANNEL_TYPE, STORED_ID
 from wukong.api.http.request import CHANNEL_ID_MISSING, refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, Refusal, get, post
 from wukong.channel.messages.deletion.report_copies import copy_prefix
+from wukong.channel.messages.files.binding import is_in_chat
 from wukong.channel.messages.files.ids import slot_of_file
 from wukong.channel.messages.files.rows import FileRow, FileState
 from wukong.channel.messages.messages import undeleted_message
@@ -68,7 +69,7 @@ class FileRoutes:
     async def upload(self, body: UploadBody) -> UploadTarget:
         """Get the upload and download URLs for a new file that you will attach to a message.
 
-        The file doesn't count against any user's quota.
+        The file can be sent in the chat or in any of its threads. It doesn't count against any user's quota.
         """
         require(body.channel_id, CHANNEL_ID_MISSING)
         refuse_if(
@@ -108,7 +109,7 @@ class FileRoutes:
 
         def may_read(row: FileRow) -> bool:
             # The chat's members cannot open another chat's private file, so it is no part of the context.
-            is_context = is_nearby and (row.part == part or not self._files.access.is_private)
+            is_context = is_nearby and (is_in_chat(row, part) or not self._files.access.is_private)
             if (is_linked or is_context) and row.state is FileState.LIVE:
                 return True
             state = slots.local_slot_state(slot_of_file(file_id))

@@ -11,8 +11,10 @@ from wukong.api.files.keys import FORWARDED, OVER_CONNECTION, Claims, period_end
 from wukong.api.files.media import encode_name
 from wukong.api.user_calls.context import Call
 from wukong.api.user_calls.fields import ReadFields
+from wukong.channel.messages.files.binding import is_in_chat
 from wukong.channel.messages.files.ids import ID_PATTERN
 from wukong.channel.messages.files.rows import read_file
+from wukong.channel.schema.row_keys import channel_of_part
 from wukong.limits import KIB, SECOND_MS
 from wukong.util.work_queue import TimeSlice
 
@@ -31,7 +33,7 @@ class FileUrlsAnswer(msgspec.Struct):
 
 
 async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
-    """The URLs from which the user can download files of a chat."""
+    """The URLs from which the user can download files of a chat, including those in its threads."""
     files, slots = call.files, call.slots
     await slots.catch_up_slot(0)
     cipher = await files.access.find_cipher()
@@ -46,7 +48,7 @@ async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
     urls: list[str | None] = []
     time_slice = TimeSlice()
     for given in fields.urls:
-        if (found := _ID_AND_NAME.search(given)) and _is_of_visible_message(chat, found[1]):
+        if (found := _ID_AND_NAME.search(given)) and _is_of_visible_message(call, chat, found[1]):
             query = "" if cipher is None else f"?key={cipher.make_key(found[1], claims)}"
             urls.append(f"{files.url}{found[1]}/{encode_name(unquote(found[2] or ''))}{query}")
         else:
@@ -57,9 +59,10 @@ async def file_urls(call: Call, fields: FileUrlsFields) -> FileUrlsAnswer:
     return FileUrlsAnswer(urls, claims.expires_s, renew_s - now_s)
 
 
-def _is_of_visible_message(chat: ChatReader, file_id: str) -> bool:
+def _is_of_visible_message(call: Call, chat: ChatReader, file_id: str) -> bool:
     """Whether the reader sees the file's message, even a recalled one, whose download gives 404.
 
     An unsent file has the seq 0."""
-    row = read_file(chat.state, file_id)
-    return row is not None and row.part == chat.part and row.seq >= chat.first_seq
+    if (row := read_file(chat.state, file_id)) is None or not is_in_chat(row, chat.part):
+        return False
+    return row.seq >= (chat if row.part == chat.part else call.local_access(channel_of_part(row.part))).first_seq

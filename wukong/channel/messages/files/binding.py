@@ -13,13 +13,25 @@ from wukong.channel.messages.files.rows import FileRow, FileState, change_bound,
 from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import NOTHING, Bound
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.formats import THREADS_FORMAT
+from wukong.channel.schema.ids import ChannelId, home_of
+from wukong.channel.schema.row_keys import channel_of_part, channel_part
 from wukong.channel.state import State
 
 
 def is_upload_for(row: FileRow, part: bytes, uid: str) -> bool:
-    """Whether a file was uploaded for this chat and sender."""
-    return row.part == part and row.uploader == uploader_digest(uid)
+    """Whether a file was uploaded for this channel and sender. An unsent file suits all threads of its chat."""
+    is_here = row.part == part or (not row.seq and row.part == _home_part(part))
+    return is_here and row.uploader == uploader_digest(uid)
+
+
+def is_in_chat(row: FileRow, part: bytes) -> bool:
+    """Whether a file and a channel belong to the same chat, as its threads do."""
+    return _home_part(row.part) == _home_part(part)
+
+
+def _home_part(part: bytes) -> bytes:
+    return channel_part(home_of(channel_of_part(part)))
 
 
 def bind_files(state: State, part: bytes, message: Message, *, is_restored: bool = False) -> None:
@@ -33,8 +45,11 @@ def bind_files(state: State, part: bytes, message: Message, *, is_restored: bool
         row = read_file(state, file_id)
         if row is None or not is_upload_for(row, part, message.from_uid):
             continue
+        if row.part != part and state.settings.format < THREADS_FORMAT:
+            continue
         if row.state is FileState.UNSENT or (row.state in returning and row.seq == seq):
-            write_file(state, file_id, row, replace(row, state=FileState.LIVE, since_ms=state.now_ms, seq=seq))
+            new = replace(row, state=FileState.LIVE, since_ms=state.now_ms, part=part, seq=seq)
+            write_file(state, file_id, row, new)
 
 
 def release_files(state: State, part: bytes, message: Message, *, is_erasure: bool = False) -> int:

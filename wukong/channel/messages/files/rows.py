@@ -50,7 +50,7 @@ class FileRow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     since_ms: int
     """When it entered its state. Until it is sent, when it was reserved."""
     part: bytes
-    """Its channel."""
+    """Its channel: the chat that it was uploaded for, or once it is sent in a thread, that thread."""
     uploader: bytes
     """From `uploader_digest`."""
     seq: int
