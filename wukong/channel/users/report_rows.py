@@ -1,6 +1,7 @@
 """The rows of open reports and of their counts, and the queries of them. reports.py writes them."""
 
 from hashlib import blake2b
+from struct import Struct
 from typing import NamedTuple
 
 import msgspec
@@ -8,12 +9,13 @@ import msgspec
 from wukong.channel.commands import ReportedContent
 from wukong.channel.messages.deletion.report_copies import copy_prefix
 from wukong.channel.schema import row_keys
-from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.row_keys import channel_part, read_channel_part, seq_part
+from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.channel.schema.row_keys import channel_part, prefix_end, read_channel_part, seq_part
 from wukong.channel.state import State, scan_page
 
 _REPORTER_DIGEST_BYTES = 16
 _CONTEXT_MESSAGES_COUNT = 3
+_PLACE = Struct(">QQ")
 
 
 class Report(NamedTuple):
@@ -28,6 +30,13 @@ class Report(NamedTuple):
     """The end of its copy's key; empty if it has never had one. Format 10."""
     is_counted: bool = False
     """Whether the report counts against MAX_OPEN_REPORTS_PER_USER. Format 11."""
+
+
+class ReplyPlace(NamedTuple):
+    """The place of a reply in its chat."""
+
+    root_id: int
+    seq: int
 
 
 class Tally(msgspec.Struct, array_like=True, gc=False):
@@ -79,6 +88,14 @@ def newest_reported_seq(state: State, part: bytes, seqs: range) -> int:
     return decode_report(*rows[0]).seq if rows else 0
 
 
+def previous_reported_reply(state: State, part: bytes, below: ReplyPlace | None) -> ReplyPlace | None:
+    """The last reply with open reports in a chat's threads that precedes a place, if one is given."""
+    prefix = row_keys.REPORTED_REPLY + part
+    end = prefix_end(prefix) if below is None else prefix + _PLACE.pack(*below)
+    rows = state.scan(prefix, end, limit=1, reverse=True)
+    return ReplyPlace(*_PLACE.unpack(rows[0][0][len(prefix) :])) if rows else None
+
+
 def tally_of(state: State, part: bytes, seq: int) -> Tally:
     """Read a message's tally. Without a row, its reports are from older formats, whose limits bound the scan."""
     if (row := state.get(tally_key(part, seq))) is not None:
@@ -124,6 +141,10 @@ def report_key(part: bytes, seq: int, uid: str = "") -> bytes:
 
 def tally_key(part: bytes, seq: int) -> bytes:
     return row_keys.REPORT_TALLY + part + seq_part(seq)
+
+
+def reported_reply_key(thread: Thread, seq: int) -> bytes:
+    return row_keys.REPORTED_REPLY + channel_part(thread.parent) + _PLACE.pack(thread.root_id, seq)
 
 
 def reporter_key(uid: str) -> bytes:

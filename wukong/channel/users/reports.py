@@ -9,6 +9,7 @@ from hashlib import blake2b
 from wukong.channel.commands import CHECK_USER, DismissReports, ReportMessage
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
+from wukong.channel.homes import home_in, thread_in
 from wukong.channel.integrations.webhooks import add_report_event
 from wukong.channel.legacy import shared_limits
 from wukong.channel.messages.deletion.report_copies import copies_bound, copy_prefix, count_copies, delete_copies
@@ -22,7 +23,7 @@ from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.formats import BLOCKS_FORMAT, FAIR_LIMITS_FORMAT, REPORT_COPIES_FORMAT
 from wukong.channel.schema.replies import DONE, NOT_FOUND, TOO_MANY_REPORTS, Reply
-from wukong.channel.schema.row_keys import channel_part, prefix_end
+from wukong.channel.schema.row_keys import channel_of_part, channel_part, prefix_end
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import Rows, State, scan_slice
 from wukong.channel.users.report_rows import (
@@ -31,6 +32,7 @@ from wukong.channel.users.report_rows import (
     has_reported,
     read_count,
     report_key,
+    reported_reply_key,
     reporter_key,
     tally_key,
     tally_of,
@@ -115,7 +117,8 @@ def open_reports_limit(state: State) -> int:
 def _add_to_tally(state: State, part: bytes, seq: int, message: Message | None) -> None:
     tally = tally_of(state, part, seq)
     tally.count += 1
-    if message is not None and not is_moderator(state, part, message.from_uid):
+    home_part = channel_part(home_in(state, channel_of_part(part)))
+    if message is not None and not is_moderator(state, home_part, message.from_uid):
         tally.undismissed_count += 1
     _put_tally(state, part, seq, tally)
 
@@ -182,11 +185,14 @@ def dismiss_reports(state: State, command: DismissReports) -> Reply:
 
 
 def _put_tally(state: State, part: bytes, seq: int, tally: Tally) -> None:
-    key = tally_key(part, seq)
-    if tally.count:
-        state.put(key, encode(tally))
-    elif state.get(key) is not None:
-        state.delete(key)
+    rows = {tally_key(part, seq): encode(tally)}
+    if (thread := thread_in(state, channel_of_part(part))) is not None:
+        rows[reported_reply_key(thread, seq)] = b""
+    for key, row in rows.items():
+        if tally.count:
+            state.put(key, row)
+        elif state.get(key) is not None:
+            state.delete(key)
 
 
 def _add_to_count(state: State, key: bytes, added: int) -> None:
