@@ -201,3 +201,11 @@ def test_the_tests_of_the_released_package_still_pass(project: Path, released_pa
         for script in scripts:
             output = run(project, "node", *options, f"{script}.test.mjs", **variables)
             assert re.search(r"^# pass [1-9]\d*\n# fail 0\n# cancelled 0\n# skipped 0$", output, re.MULTILINE)
+
+
+def test_the_rules_of_the_released_handler_cover_threads(project: Path) -> None:
+    shutil.copytree(Path(__file__).parents[1] / "scenarios/js", project, dirs_exist_ok=True)
+    install_release(project)
+    with started(server := ServerProcess(project / "server", {"managerToken": TOKEN, "wukong": {"slotCount": 2}})):
+        options = ["--test-reporter=tap", "--test-name-pattern=the rules"]
+        assert "\n# pass 1\n" in run(project, "node", *options, "threads.test.mjs", **addresses([server]))

@@ -37,7 +37,7 @@ ruleTest("`conversations` leaves out a hidden chat", async (start) => {
 });
 
 ruleTest("`sync` has only the name and tag of a hidden chat, and no totals", async (start) => {
-  const chats = [OPEN, HIDDEN].map((chat) => ({ ...chat, tag: "t", message: "secret", unread: 1 }));
+  const chats = [OPEN, HIDDEN].map((chat) => ({ ...chat, tag: "t", message: "secret", unread: 1, last_reply_id: "7" }));
   const answer = await start({ sync: { chats, gone: ["g"], unread: 2, unread_beyond: 1 } }).call("sync", {});
   assert.deepEqual(JSON.parse(JSON.stringify(answer)), {
     chats: [chats[0], { ...HIDDEN, tag: "t", hidden: true }],

@@ -151,9 +151,20 @@ export class Forwarder {
         }
     }
 }
-/** The name under which `allow` judges a call. Rules that list their calls were written before these two existed. */
+/** The name under which `allow` judges a call. Rules that list their calls were written before the renamed ones existed. */
 function nameForRules(call) {
-    return call === "messages" || call === "file_urls" ? "history" : call;
+    switch (call) {
+        case "messages":
+        case "file_urls":
+        case "threads":
+        case "replies":
+            return "history";
+        case "follow":
+        case "unfollow":
+            return "read";
+        default:
+            return call;
+    }
 }
 /** The types are checked here, so that the rules judge the same chat as the server reads. */
 function readChatName({ channel_id: channelId, channel_type: channelType }) {

@@ -14,12 +14,15 @@ export interface Access {
   /**
    * The name of the call.
    *
-   * `sync` comes as "conversations". `messages`, `file_urls`, and each chat in a list, in commands and in hits, come
-   * as "history". Other calls that return a chat's messages, such as `pins`, and `upload` need both their own name and
-   * "history".
+   * `sync` comes as "conversations", and `follow` and `unfollow` as "read". `messages`, `file_urls`, `threads`,
+   * `replies`, and each chat in a list, in commands and in hits, come as "history". Other calls that return a chat's
+   * messages, such as `pins`, and `upload` need both their own name and "history".
    */
-  call: "session" | "logout" | Exclude<UserCallName, "sync" | "messages" | "file_urls">;
-  /** The chat's id. Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
+  call:
+    | "session"
+    | "logout"
+    | Exclude<UserCallName, "sync" | "messages" | "file_urls" | "threads" | "replies" | "follow" | "unfollow">;
+  /** The chat's id, also for a call in one of its threads. Absent for session, logout, conversations, commands, block, unblock, blocked, and a search in all chats. */
   channelId?: string;
   channelType?: number;
   /** The message that edit, recall, react, pin, unpin, report or dismiss concerns. For stop_answer, it is the question. */

@@ -1,0 +1,87 @@
+/** Rules and clients that know no threads. tests/released runs the first test with the released package. */
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { createBackend } from "wukong-im-client/backend";
+import { scenario } from "./scenario.mjs";
+import { api, until } from "./setup.mjs";
+import { cut, GRANTS, group, post, texts, untilSynced, WAYS } from "./ways.mjs";
+
+const startThread = async (chat, uid) => ({ thread_root_message_id: (await post(chat, uid, "root")).message_idstr });
+
+const reply = (chat, thread, uid, text) => post({ ...chat, ...thread }, uid, text);
+
+test("the rules for a chat cover its threads", async () => {
+  const [open, hidden] = ["open", "hidden"].map(group);
+  const bodies = [];
+  for (const chat of [open, hidden]) {
+    await api.channel({ ...chat, subscribers: ["author", "reader"] });
+    await api.channelModeratorAdd({ ...chat, uids: ["reader"] });
+    await api.channelRules({ ...chat, reports: "moderators" });
+    const thread = await startThread(chat, "author");
+    const { message_idstr } = await reply(chat, thread, "author", `noon ${chat.channel_id}`);
+    bodies.push({ ...chat, ...thread, message_id: message_idstr, seqs: [1], after: "0", text: "noon" });
+    for (const name of ["pin", "report"]) {
+      await createBackend(api, "reader", { grants: GRANTS })(name, bodies.at(-1));
+    }
+  }
+  const { calls } = await createBackend(api, "reader", { grants: GRANTS })("session", {});
+  const reads = ["history", "messages", "pins", "search", "reports", "threads", "replies"];
+  for (const rule of [
+    { allow: ({ call, channelId }) => call !== "history" || channelId !== "hidden" },
+    { isMember: ({ channelId }) => channelId !== "hidden" },
+  ]) {
+    const call = createBackend(api, "reader", { grants: GRANTS, ...rule });
+    for (const name of reads.filter((each) => calls.includes(each))) {
+      for (const [index, { thread_root_message_id, ...inChat }] of bodies.entries()) {
+        const results = [inChat, bodies[index]].map((body) => call(name, body).catch(({ status }) => status));
+        const isRead = JSON.stringify(await Promise.all(results)).includes(`"${inChat.message_id}"`);
+        assert.equal(isRead, index === 0, `${name} in ${inChat.channel_id}`);
+      }
+    }
+    const { chats } = await call("sync", { unlisted: true });
+    assert.deepEqual(
+      chats.flatMap((each) => each.last_reply_id ?? []),
+      [bodies[0].message_id],
+    );
+    const { messages } = await call("search", { text: "noon" });
+    assert.deepEqual(
+      messages.map((each) => each.message_id),
+      [bodies[0].message_id],
+    );
+  }
+  const asked = [];
+  await createBackend(api, "reader", { allow: (access) => asked.push(access) })("react", { ...bodies[0], emoji: "x" });
+  const [{ channelId, channelType, message }] = asked;
+  assert.deepEqual(
+    [channelId, channelType, message.channel_id, message.thread_root_message_id],
+    ["open", 2, "open", bodies[0].thread_root_message_id],
+  );
+});
+
+scenario("a client reports pushed replies once, without an error or a new chat", WAYS, async (given) => {
+  const { ann, ben, team, logIn } = given;
+  const [old, young] = [await startThread(team, ann), await startThread(team, ann)];
+  await reply(team, old, ann, "before");
+  const client = await logIn(ben);
+  const [messages, errors] = [[], []];
+  client.on("message", (message) => messages.push(message));
+  client.on("error", (error) => errors.push(error));
+  await client.refresh();
+  await reply(team, young, ann, "1");
+  const { message_idstr } = await reply(team, old, ann, "2");
+  await api.userCall({ uid: ann, call: "recall", body: { ...team, ...old, message_id: message_idstr } });
+  await post(team, ann, "3");
+  await until(() => texts(messages).includes("3"));
+  cut(client);
+  await reply(team, old, ann, "missed");
+  await untilSynced(client, () => {
+    client.network.isCut = false;
+    client.reconnect();
+  });
+  await reply(team, old, ann, "4");
+  await post(team, ann, "5");
+  await until(() => texts(messages).includes("5"));
+  await client.refresh();
+  const kept = Object.keys(client.positions).filter((key) => key.startsWith("13:"));
+  assert.deepEqual([texts(messages), errors, client.chats.length, kept], [[..."12345"], [], 1, []]);
+});
