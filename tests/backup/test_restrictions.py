@@ -9,7 +9,9 @@ from msgspec import inspect
 from wukong.backup.changes.change_list import Change, Details, Kind
 from wukong.backup.changes.restrictions import HARMLESS_COMMANDS, Restrictions
 from wukong.channel import commands as c
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.messages.deletion.erasure_records import erasure_digest
+from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.channel.schema.row_keys import channel_part
 from wukong.cli.backup.plan_changes import changes_to_json, describe_changes
 
 LUNCH, ANN = ChannelId(2, "lunch"), ChannelId(1, "ann")
@@ -43,6 +45,13 @@ def test_every_command_is_classified() -> None:
     unknown = [each for each in others if not Restrictions(1).read(example_of(inspect.type_info(each)), 1)]
     assert unknown == [], "handle it in Restrictions if it takes access or content away, or list it as harmless"
     assert [each for each in HARMLESS_COMMANDS if each.revokes_access is not c.Command.revokes_access] == []
+
+
+def test_an_erasure_in_a_chat_is_named_once_for_all_its_threads() -> None:
+    thread, record = Thread(LUNCH, 7).channel, c.RecordErasure(erasure_digest("a", channel_part(LUNCH)))
+    found = read(record, c.EraseMessages(thread, False, "a", [1]), c.EraseFiles("a", thread))
+    assert [(each["kind"], each["channel_id"]) for each in changes_to_json(found)] == [("erasure", "lunch")]
+    assert found.unnamed_erasures == 0
 
 
 def test_every_kind_of_change_has_a_line() -> None:

@@ -103,7 +103,7 @@ class UseCases:
         self.webhooks = Webhooks(self.slots)
         self.restoring = Restoring(self.slots, app_commands, retention_max_age_ms)
         self.retention_policies = RetentionPolicies(self.slots, retention_max_age_ms)
-        self.log_sizes = LogSizes(self.slots)
+        self.log_sizes = LogSizes()
         self.retention = RetentionRuns(self.slots, app_commands, self.log_sizes, retention_max_age_ms)
         self.erasing = Erasing(self.slots, app_commands, self.webhooks, self.bots)
         self.full_scan = FullScan(self.slots)

@@ -15,13 +15,15 @@ from wukong.channel.commands import RestoredLane, RestoreEvents
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND
 from wukong.channel.messages.messages import last_seq, message_size_bytes, messages_up_to_size
 from wukong.channel.messages.streams import has_message_stream, read_message_stream
+from wukong.channel.messages.threads.feeds import fed_threads
 from wukong.channel.queries import channels_with_id
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.ids import ChannelId, slot_of
+from wukong.channel.schema.ids import ChannelId, Thread, slot_of
 from wukong.channel.schema.row_keys import channel_part
-from wukong.channel.schema.rows import encode
+from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import State
+from wukong.constants import TYPES_WITH_THREADS
 from wukong.errors import DataError
 from wukong.limits import KIB, MIB
 from wukong.store.generations import slot_prefix
@@ -116,7 +118,7 @@ def temporary_store() -> Iterator[RocksStore]:
 def open_channel(
     branch: Branch, backup: Backup, channel: ChannelId, progress: Callable[[int], None]
 ) -> Iterator[State]:
-    """Extract one channel from a backup into a temporary store; the block gets the state of its slot.
+    """Extract a channel and its threads from a backup into a temporary store; the block gets its slot's state.
 
     channel: by its stored id. Rows of other channels are only included for an incremental backup, whose log entries may
     need them. Raises DataError or OSError.
@@ -131,13 +133,24 @@ def open_channel(
         yield state
 
 
-def read_last_seq(branch: Branch, at: Positions, channel: ChannelId, progress: Callable[[int], None]) -> int | None:
-    """Read a channel's last seq at some positions of a branch. None if no intact backups lead there. Raises OSError."""
-    slot = slot_of(channel.id, branch.slot_count)
+def with_threads(state: State, channel: ChannelId) -> list[ChannelId]:
+    """List a channel, and then its threads that have replies."""
+    part = channel_part(channel)
+    numbers = range(1, (state.peek_head(part) or Head()).feed_number + 1)
+    return [channel, *(Thread(channel, root_id).channel for _, root_id in fed_threads(state, part, numbers))]
+
+
+def read_last_seqs(
+    branch: Branch, at: Positions, channels: list[ChannelId], progress: Callable[[int], None]
+) -> dict[ChannelId, int] | None:
+    """Read the last seqs of a channel and of threads in it, at some positions of a branch.
+
+    None if no intact backups lead there. Raises OSError."""
+    slot = slot_of(channels[0].id, branch.slot_count)
     backup = next((each for each in branch.backups if each.manifest.slots[slot].index >= at[slot][0]), None)
     if backup and (stretch := branch.stretch_to(backup, slot, NEVER_MS, at[slot])):
-        with suppress(DataError), _replay_channel(stretch.source, slot, channel, progress) as state:
-            return last_seq(state, channel)
+        with suppress(DataError), _replay_channel(stretch.source, slot, channels[0], progress) as state:
+            return {each: last_seq(state, each) for each in channels}
     return None
 
 
@@ -156,11 +169,13 @@ def _replay_channel(
 
 
 def _load_channel(store: RocksStore, source: SlotSource, channel: ChannelId, progress: Callable[[int], None]) -> None:
-    """Load the rows of a channel and those of the slot itself, without reading the rest of the file."""
+    """Load the rows of a channel, of the slot's threads and of the slot itself, without reading the rest."""
     path, saved = source.rows
     prefixes = {b"\0", row_keys.FILE, *(bytes([kind]) + channel_part(channel) for kind in range(256))}
     # To suggest other types of this id.
     prefixes |= {row_keys.HEAD + channel_part(ChannelId(kind, channel.id)) for kind in range(256)}
+    if channel.type in TYPES_WITH_THREADS:
+        prefixes |= {bytes([kind]) + row_keys.THREAD_PARTS for kind in range(256)}
     prefix = slot_prefix(saved.slot, 0)
     for rows in batched(search_rows(path, saved.size_bytes, sorted(prefixes)), _BATCH_ROWS):
         store.write({prefix + key: value for key, value in rows})

@@ -25,7 +25,7 @@ from wukong.channel.queries import channel_heads
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message, decode_message
 from wukong.channel.schema.formats import UNDELETE_FORMAT
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, home_of
 from wukong.channel.schema.row_keys import channel_part, read_channel_part, seq_part
 from wukong.channel.schema.rows import Head, encode
 from wukong.channel.state import State
@@ -47,7 +47,9 @@ class Selection(NamedTuple):
     """A stored id, or empty for all channels."""
 
     def includes(self, channel: ChannelId) -> bool:
-        return self.channel_type in (0, channel.type) and self.channel_id in ("", channel.id)
+        """Whether a channel is selected, or is a thread of a selected one."""
+        named = channel, home_of(channel)
+        return any(self.channel_type in (0, each.type) and self.channel_id in ("", each.id) for each in named)
 
 
 class ChannelDeletions(msgspec.Struct, array_like=True):

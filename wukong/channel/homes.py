@@ -19,6 +19,11 @@ def home_in(state: State, channel: ChannelId) -> ChannelId:
     return channel if thread is None else thread.parent
 
 
+def has_only_foreign_messages(head: Head | None) -> bool:
+    """Whether the head under a thread's id is that of an ordinary channel, which a version without threads stored."""
+    return head is not None and not head.root_seq and bool(head.last_seq or head.cmd_seq)
+
+
 def home_head(state: State, part: bytes, head: Head) -> tuple[bytes, Head]:
     """The key part and the head that have a channel's flags and rules: for a thread with replies, its parent's."""
     if not head.root_seq or (thread := thread_of(channel_of_part(part))) is None:

@@ -77,7 +77,7 @@ async def change_randomly(api: Api, random: Random, seen: dict[ChannelId, list[M
 async def visit_every_channel(stack: Stack) -> int:
     """Apply the policies without the search, and without remembered sizes. Returns the number of deleted messages."""
     slots = stack.use_cases.slots
-    runs = retention_runs.RetentionRuns(slots, AppCommands(slots, is_enabled=False), LogSizes(slots))
+    runs = retention_runs.RetentionRuns(slots, AppCommands(slots, is_enabled=False), LogSizes())
     unlimited = runs._new_run(TimeBudget(3_600), 0)
     return sum([(await runs._retire_channel(unlimited, each, RunPosition()))[0] for each in CHANNELS])
 

@@ -4,6 +4,7 @@ import pytest
 
 from tests.api.calls import GROUP, create_group
 from tests.api.files.site import DATA, DAY_S, ERASURE_DELAY_S, id_of
+from tests.api.threads.calls import new_root
 from wukong.files.owner import read_owner
 from wukong.files.store import StoreError
 from wukong.limits import FILES_PER_COMMAND
@@ -68,11 +69,12 @@ async def test_an_erasure_deletes_the_files_within_its_scope_and_no_others(site)
     unsent, (live, _), (elsewhere, _) = await site.upload(), await site.send_file(), await site.send_file(**OTHER)
     of_b, unsent_elsewhere = (await site.send_file(uid="b"))[0], await site.upload(**OTHER)
     await site.send(of_b)
+    in_thread, thread_elsewhere = [await site.upload(**await new_root(site.api, chat)) for chat in (GROUP, OTHER)]
     left = site.stored()
     for path, body, erased in (
         ("/message/erase", {**GROUP, "message_seq": 1}, ids(edited_away, replacement)),
-        ("/erase", {**GROUP, "uid": "a"}, ids(recalled, unsent, live)),
-        ("/erase", {"uid": "a"}, ids(elsewhere, unsent_elsewhere)),
+        ("/erase", {**GROUP, "uid": "a"}, ids(recalled, unsent, live, in_thread)),
+        ("/erase", {"uid": "a"}, ids(elsewhere, unsent_elsewhere, thread_elsewhere)),
     ):
         await site.api.post(path, body)
         await site.sweep_after(ERASURE_DELAY_S - 1)

@@ -5,7 +5,7 @@ from base64 import b64decode, b64encode
 
 from tests.api.calls import GROUP, send
 from tests.api.user_calls.users import User
-from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.channel.schema.ids import ChannelId, Thread, sorted_channel
 
 
 def text(content, *mentioned):
@@ -57,3 +57,7 @@ async def list_threads(api, uid="b", chat=GROUP, **fields):
 
 def root_ids(threads):
     return [each.get("root_message_id") or each["thread_root_message_id"] for each in threads]
+
+
+def stored_id(thread):
+    return sorted_channel(*as_channel(thread).values())

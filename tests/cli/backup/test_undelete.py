@@ -42,6 +42,17 @@ class Chat:
         for _ in range(count):
             self.do("send", self.name, "text", "--uid", "ann", "--http")
 
+    def reply(self, node: ServerProcess, root_seq: int) -> str:
+        """Send two replies to a message. Returns the thread's id."""
+        root = self.do("history", self.name)[root_seq - 1]["message_id"]
+        body = {"channel_id": self.name, "channel_type": 2, "thread_root_message_id": str(root), "payload": "e30="}
+
+        async def send() -> Any:
+            async with open_api(node.http_url) as api:
+                return [await api.post("/message/send", body | {"from_uid": "ann"}) for _ in range(2)]
+
+        return str(asyncio.run(send())[0]["thread_channel_id"])
+
     def back_up(self) -> Path:
         return Path(self.do("backup", self.backups, "--incremental")["path"])
 
@@ -94,6 +105,30 @@ def test_messages_beyond_the_policy_in_force_stay_deleted(chat: Chat) -> None:
     assert chat.undelete() == (0, {"policy": 2})
     chat.do("retention", "set", chat.name, "--count", 2, "--days", 1)
     assert chat.undelete() == (1, {"policy": 1})
+
+
+def test_replies_return_with_their_chat_unless_the_policy_deletes_their_root(chat: Chat, node: ServerProcess) -> None:
+    threads = [chat.reply(node, seq) for seq in (1, 2)]
+    chat.keep_one()
+    chat.back_up()
+    chat.do("retention", "set", chat.name, "--count", 2)
+    assert chat.undelete("--channel", chat.name) == (3, {"policy": 3})
+    chat.do("retention", "clear", chat.name)
+    assert chat.undelete("--channel", threads[0], "--type", "thread") == (2, {})
+    assert chat.undelete("--type", "group") == (1, {})
+    assert len(chat.do("history", chat.name, "--thread", threads[0].split("/")[2])) == 2
+
+
+@pytest.mark.parametrize("options", [(), ("--incremental",)])
+def test_a_channel_is_restored_with_its_threads(chat: Chat, node: ServerProcess, options: tuple[str, ...]) -> None:
+    threads = [chat.reply(node, seq) for seq in (1, 2)]
+    backup = chat.do("backup", chat.backups, *options)["path"]
+    assert chat.do("erase", "ann", "--channel", chat.name, "--yes")["erased"] == 7
+    assert chat.do("restore", backup, "--channel", threads[0], "--type", "thread")["restored"] == 2
+    answer = chat.do("restore", backup, "--channel", chat.name)
+    assert (answer["restored"], answer["present"], answer["unerased_uids"]) == (5, 2, ["ann"])
+    assert not any(each.get("recalled") for each in chat.do("history", threads[1], "--type", "thread"))
+    assert chat.do("explain", chat.name, 2, "--thread", threads[1].split("/")[2])["channel_id"] == threads[1]
 
 
 def test_seqs_that_an_import_has_skipped_are_not_reported_as_lost(chat: Chat, node: ServerProcess) -> None:

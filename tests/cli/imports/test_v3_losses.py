@@ -20,6 +20,7 @@ from tests.compat.v3_export import (
     with_gaps,
     write_export,
 )
+from wukong.channel.schema.ids import ChannelId, Thread
 from wukong.cli.imports import servers, v3_server
 
 STREAM = {"setting": 2, "event_meta": {"events": [{"status": "closed", "snapshot": {"kind": "text", "text": "hi"}}]}}
@@ -398,3 +399,27 @@ async def test_private_lanes_stay_private_and_an_unknown_visibility_is_announced
         assert [count for what, count in report["changes"].items() if "visibility" in what] == ([] if is_told else [5])
     page = await target.api.post("/message/eventsync", {**LUNCH, "client_msg_no": messages[0]["client_msg_no"]})
     assert {each["event_key"] for each in page["data"]["events"]} == public
+
+
+async def test_threads_are_copied_in_order_and_those_without_a_root_are_reported(
+    target: Target, tmp_path: Path
+) -> None:
+    rows, lunch = sample_rows(), ChannelId(2, "lunch")
+    roots = [each["message_id"] for each in rows[MESSAGES] if each["channel_key"] == "2:lunch"]
+    for kind, name in ((2, "whole"), (12, "swarm")):
+        add_log(rows, kind, name)
+    rows["floors"] = [each | {"retention_through_seq": int(each["channel_id"] == "lunch")} for each in rows["floors"]]
+    lost, of_agents = Thread(ChannelId(2, "whole"), 7), Thread(ChannelId(12, "swarm"), 7)
+    order = [roots[4], roots[0], roots[3]]
+    for number, thread in enumerate([*(Thread(lunch, each) for each in order), lost, of_agents], 1):
+        add_log(rows, 13, thread.id, message_id=max(roots) + number)
+        rows["floors"][-1]["retention_through_seq"] = 0
+    options = write_export(tmp_path / "export", rows)
+    for run_options in (["--dry-run"], [], []):
+        report = await target.report(*options, *run_options, differs=True)
+        assert [each["channel_id"] for each in report["differences"]] == [lost.id]
+        assert [count for what, count in report["changes"].items() if "root is deleted" in what] == [1]
+        assert doubts_of(report)["agent_groups"] == {"swarm": 1, of_agents.id: 1}
+    assert [each["channel_id"] for each in report["channels"] if each["fault"]] == [lost.id]
+    listed = await target.api.post("/user/call", {"uid": "alice", "call": "threads", "body": LUNCH})
+    assert [int(each["root_message_id"]) for each in listed["threads"]] == order[::-1]

@@ -22,6 +22,7 @@ from tests.compat.v3_export import SAMPLE, b64, read_lines
 from tests.support.http import open_api
 from tests.support.pages import DOCS, blocks_of
 from tests.support.server import ServerProcess
+from wukong.channel.schema.ids import stored_channel
 from wukong.cli.imports import v3_queries
 from wukong.client import Client
 from wukong.client.errors import LoginRefused
@@ -53,12 +54,21 @@ def export_cluster(wukong: RunWukong, directory: Path, queries: str = QUERIES, l
     return [f"--export={node}={directory}/dump{node}" for node in (1, 2, 3)]
 
 
+def replies_in_v3(name: str, uid: str) -> list[Any]:
+    """The recording has no history of a thread, so this has the exported replies. Each is edited."""
+    start = f'{{"channel_key":"13:{stored_channel(name, 13, uid).id}"'
+    rows = [json.loads(line) for line in QUERIES.splitlines() if line.startswith(start)]
+    return [row | {"payload": b64("edited"), "version": 1} for row in rows]
+
+
 @contextlib.asynccontextmanager
 async def serving_v3() -> AsyncIterator[str]:
     reads = read_lines(SITE / "reads.jsonl")
 
     async def replay(request: web.Request) -> web.Response:
         asked = request.path, await request.json()
+        if asked[1].get("channel_type") == 13:
+            return web.json_response({"messages": replies_in_v3(asked[1]["channel_id"], asked[1]["login_uid"])})
         (found,) = (each for each in reads if (each["path"], each["request"]) == asked)
         return web.json_response(found["response"], status=found["status"])
 
@@ -94,7 +104,6 @@ async def test_the_imported_cluster_gives_the_responses_that_v3_gave(
         assert "hint" not in (await target.run(*options)).stderr
         report = await target.report(*options)
     doubts = doubts_of(report)
-    assert sorted(doubts.pop("threads").values()) == [1, 2]
     assert doubts == {
         "unreadable": {"gone": 1},
         "broken_stream": {"lunch": 1},
@@ -126,6 +135,8 @@ async def test_the_imported_cluster_gives_the_responses_that_v3_gave(
     assert [(each["uid"], each["plugin_no"]) for each in await target.api.get("/plugin/bind")] == [
         ("helper", "wk.plugin.ai")
     ]
+    for uid, name, count in (("bo", "t1/2/2141878064940851200/bHVuY2g", 2), ("bo", "t1/1/2141878077452460032/YWRh", 1)):
+        assert [each["payload"] for each in await target.api.history(uid, name, kind=13)] == [b64("edited")] * count
     for name, seq in (("emptied", 3), ("ada's", 3), ("lunch", 14)):
         body = {"from_uid": "ada", "channel_id": name, "channel_type": 2, "payload": b64("next")}
         assert (await target.api.post("/message/send", body))["message_seq"] == seq

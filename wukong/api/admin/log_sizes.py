@@ -23,31 +23,30 @@ class LogSizes:
     Each log has at most one record of 24 bytes: a digest of its name, a digest of its state, and its size. Records are
     packed into buckets, because Python objects for millions of logs would take gigabytes."""
 
-    def __init__(self, slots: Slots) -> None:
-        self._slots = slots
+    def __init__(self) -> None:
         self._buckets: defaultdict[bytes, bytearray] = defaultdict(bytearray)
         """First two bytes of the name's digest -> records."""
 
-    def is_known_to_fit(self, channel_log: ChannelLog, head: Head, limit_bytes: int) -> bool:
+    def is_known_to_fit(self, slots: Slots, channel_log: ChannelLog, head: Head, limit_bytes: int) -> bool:
         """Whether a log is unchanged since a measurement that is within this limit. Reads no messages."""
-        name, version = self._digests(channel_log, head)
+        name, version = self._digests(slots, channel_log, head)
         bucket = self._buckets.get(name[:2], b"")
         at = bucket.find(name + version)
         return at >= 0 and int.from_bytes(bucket[at + 2 * _FIELD_BYTES : at + _RECORD_BYTES], "big") <= limit_bytes
 
-    async def last_seq_over(self, channel_log: ChannelLog, limit_bytes: int, pace: TimeSlice) -> int:
+    async def last_seq_over(self, slots: Slots, channel_log: ChannelLog, limit_bytes: int, pace: TimeSlice) -> int:
         """The seq up to which a log's messages must be deleted for the rest to fit limit_bytes; 0 if all fit."""
         channel, is_cmd = channel_log
-        head = self._slots.local_head(channel)
-        if not limit_bytes or head is None or self.is_known_to_fit(channel_log, head, limit_bytes):
+        head = slots.local_head(channel)
+        if not limit_bytes or head is None or self.is_known_to_fit(slots, channel_log, head, limit_bytes):
             return 0
         # The digests come first, so that a change during the measurement outdates the record.
-        name, version = self._digests(channel_log, head)
+        name, version = self._digests(slots, channel_log, head)
         first, last = head.ends(is_cmd=is_cmd)
         if last < first:
             return 0
         size_bytes = 0
-        while page := self._slots.local_messages(channel, 1, last, is_cmd=is_cmd, limit=_PAGE_MESSAGES, newest=True):
+        while page := slots.local_messages(channel, 1, last, is_cmd=is_cmd, limit=_PAGE_MESSAGES, newest=True):
             for message in reversed(page):
                 size_bytes += message_size_bytes(message)
                 if size_bytes > limit_bytes:
@@ -59,7 +58,7 @@ class LogSizes:
         bucket[at : at + _RECORD_BYTES] = name + version + size_bytes.to_bytes(_FIELD_BYTES, "big")
         return 0
 
-    def _digests(self, channel_log: ChannelLog, head: Head) -> tuple[bytes, bytes]:
+    def _digests(self, slots: Slots, channel_log: ChannelLog, head: Head) -> tuple[bytes, bytes]:
         """Digests of a log's name, and of the numbers that change with its size.
 
         The end of a bot's streamed answer, and a restore between two stored messages, change none of them. Those bytes
@@ -67,8 +66,9 @@ class LogSizes:
         channel, is_cmd = channel_log
         part = channel_part(channel)
         first, last = head.ends(is_cmd=is_cmd)
-        change_number = last_change(self._slots.local_state(channel.id), part)[0]
-        return _digest(part + bytes((is_cmd,))), _digest(seq_part(first) + seq_part(last) + seq_part(change_number))
+        state = slots.local_state(channel.id)
+        name, change_number = seq_part(state.slot) + part + bytes((is_cmd,)), last_change(state, part)[0]
+        return _digest(name), _digest(seq_part(first) + seq_part(last) + seq_part(change_number))
 
 
 def _digest(data: bytes) -> bytes:

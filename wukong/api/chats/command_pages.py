@@ -7,7 +7,7 @@ acknowledgement covers exactly the messages of the last response.
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Sequence
-from itertools import accumulate, batched
+from itertools import accumulate, batched, filterfalse
 
 from wukong.api.data.slots import Slots
 from wukong.api.http.request import page_size
@@ -15,6 +15,7 @@ from wukong.channel.commands import AcknowledgeCommands, AcknowledgeSync, Rememb
 from wukong.channel.messages.messages import message_size_bytes
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.row_keys import is_thread_part
 from wukong.channel.schema.rows import decode_user
 from wukong.channel.state import State
 from wukong.channel.users.command_messages import has_unacknowledged_sync, parts_with_named_commands, pending_commands
@@ -91,7 +92,8 @@ class CommandPages:
                 if row is not None and decode_user(row).cmd_read < newest[slot, part]:
                     found[slot][part] = None
             await time_slice.yield_if_expired()
-        return [(slot, parts) for slot in sorted(found) for parts in batched(sorted(found[slot]), _BATCH_CHANNELS)]
+        by_slot = {slot: sorted(filterfalse(is_thread_part, found[slot])) for slot in sorted(found)}
+        return [(slot, batch) for slot, parts in by_slot.items() for batch in batched(parts, _BATCH_CHANNELS)]
 
     async def acknowledge_last_page(self, uid: str) -> None:
         """Acknowledge the command messages that `read_page` has last returned for a user."""

@@ -13,7 +13,7 @@ from wukong.channel.messages.messages import message_size_bytes, stored_message
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
-from wukong.channel.schema.row_keys import channel_of_part, text_part
+from wukong.channel.schema.row_keys import channel_of_part, is_thread_part, text_part
 from wukong.channel.state import State, last_message_id, scan_page
 from wukong.node.chat_lists import BATCH_CHATS, Chat
 from wukong.protocol.command_cursor import CommandCursor
@@ -110,7 +110,7 @@ class CommandReader:
                     await self._time_slice.yield_if_expired()
                     if not start:
                         break
-        return list(found)
+        return [chat for chat in found if not is_thread_part(chat[1])]
 
     async def _read_span(self, chat: Chat, span: Span) -> AsyncIterator[Message]:
         for seq in span.seqs:

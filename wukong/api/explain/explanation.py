@@ -27,6 +27,7 @@ class UserFacts(msgspec.Struct, kw_only=True):
     no_member        no membership is known: never a member, or a membership that was discarded
     pushed           a node pushed the message to the user; their membership at that time was discarded
     not_kept         the message is not stored, so the members at that time are unknown
+    root_hidden      a member, but the chat's rules or a forgetting now hide the root of the reply's thread from them
     system_account   the system account, which gets no pushes
 
     A membership that has ended is kept while commands of its time are unacknowledged or webhook records wait, and then
@@ -44,7 +45,7 @@ class UserFacts(msgspec.Struct, kw_only=True):
     hidden: Annotated[
         bool,
         "Whether the channel's rules now hide the message from the user, because it was not sent during their current "
-        "membership",
+        "membership. For a reply, that concerns its root",
     ] = False
     hidden_by_import: Annotated[bool, "Whether the old server had hidden the imported message from the user"] = False
     system: Annotated[bool, "Whether the user is a system account"] = False
@@ -83,6 +84,9 @@ class NodeShape(msgspec.Struct, kw_only=True):
 class Explanation(msgspec.Struct, kw_only=True):
     channel_id: Annotated[str, STORED_ID]
     channel_type: Annotated[int, CHANNEL_TYPE]
+    thread_root_message_id: Annotated[
+        str | msgspec.UnsetType, "Only for a reply: the id of its root. `channel_id` is then the thread's"
+    ] = msgspec.UNSET
     command: Annotated[bool, "Whether it is a command message"]
     message: Annotated[MessageFacts, "What is known about the message"]
     nodes: Annotated[list[NodeShape], "The records of each node"]

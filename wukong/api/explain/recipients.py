@@ -1,20 +1,26 @@
 """Explains from stored state why a user was a recipient of a message, or was not."""
 
-from typing import Annotated, NamedTuple
+from typing import Annotated, Final, NamedTuple
 
 import msgspec
 
 from wukong.api.http.fields import FROM_UID
 from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.threads.feeds import logged_reply
+from wukong.channel.messages.threads.roots import HIDDEN_SEQ, root_seq_of
+from wukong.channel.messages.views.access import access_of
 from wukong.channel.messages.views.chat_view import view_of
 from wukong.channel.messages.views.dialects import CALLS, V2
 from wukong.channel.messages.views.visibility import visibility_of
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.ids import ChannelId, implicit_members
-from wukong.channel.schema.row_keys import named_prefix, seq_part
+from wukong.channel.schema.ids import ChannelId, Thread, implicit_members
+from wukong.channel.schema.row_keys import channel_part, named_prefix, seq_part
 from wukong.channel.schema.rows import Interval, UserRow
 from wukong.channel.state import State
 from wukong.constants import AGENT, PERSON
+
+_UNKNOWN_INDEX: Final = -1
+"""The end of a membership whose place in the log is no longer stored."""
 
 
 class MessageFacts(msgspec.Struct):
@@ -34,7 +40,7 @@ class MessageFacts(msgspec.Struct):
 class Membership(msgspec.Struct, kw_only=True):
     """A period of membership. The user receives messages with from_seq < message_seq <= until_seq.
 
-    until_* are absent while the user is a member.
+    until_* are absent while the user is a member. For a reply, the seqs are those of the thread's chat.
     """
 
     from_log_index: Annotated[int, "Log index of the slot at which the membership begins; 0: its start is unknown"]
@@ -59,7 +65,8 @@ class Sync(msgspec.Struct, kw_only=True):
         str,
         (
             "conversation (through /conversation/sync or the chat list of user calls), history (only through "
-            "/channel/messagesync), command (through /message/sync) or none"
+            "/channel/messagesync), command (through /message/sync), replies (through the user call `replies`), "
+            "thread (only by reading the thread) or none"
         ),
     ]
     from_seq: Annotated[int, "First message_seq that the user has not read or acknowledged"] = 0
@@ -86,6 +93,14 @@ class MessageContext(NamedTuple):
     is_cmd: bool
     message: Message | None
     facts: MessageFacts
+    thread: Thread | None = None
+    """Only for a reply."""
+    now_ms: int = 0
+
+    @property
+    def home(self) -> ChannelId:
+        """The channel that has the members. All rows of users in this module are from there."""
+        return self.channel if self.thread is None else self.thread.parent
 
 
 def explain_recipient(
@@ -93,6 +108,9 @@ def explain_recipient(
 ) -> Verdict:
     """Decide for /message/explain whether a user was a recipient and why, from stored state and any node's pushes."""
     verdict = _explain_by_state(state, context, uid, row)
+    if verdict.recipient and not was_pushed and _is_root_hidden(state, context, uid):
+        # Only the present rules are known.
+        return verdict._replace(recipient=None, why="root_hidden")
     if was_pushed and verdict.recipient is None:
         # The row no longer has the old membership, but the push proves it.
         return Verdict(True, "pushed", verdict.interval, verdict.earlier)
@@ -102,7 +120,7 @@ def explain_recipient(
 def _explain_by_state(state: State, context: MessageContext, uid: str, row: UserRow | None) -> Verdict:
     if uid == state.settings.system_uid:
         return Verdict(False, "system_account")
-    channel, message = context.channel, context.message
+    channel, message = context.home, context.message
     if message is not None and message.recipients is not None:
         named = uid in message.recipients
         return Verdict(named, "named" if named else "not_named")
@@ -111,6 +129,8 @@ def _explain_by_state(state: State, context: MessageContext, uid: str, row: User
     intervals = [] if row is None or channel.type in (PERSON, AGENT) else row.intervals
     if message is None:
         return _explain_unstored(context, row, intervals)
+    if context.thread is not None and row is not None and channel.type != PERSON:
+        return _explain_reply(row, message.message_id)
     seq = message.message_seq
     ended = None
     for interval in intervals:
@@ -129,6 +149,34 @@ def _explain_by_state(state: State, context: MessageContext, uid: str, row: User
     return Verdict(False if channel.type in (PERSON, AGENT) else None, "no_member")
 
 
+def _explain_reply(row: UserRow, message_id: int) -> Verdict:
+    """Decide by the ids at which memberships of the chat began and ended, which rise across all of its threads."""
+    indexes = {(each.from_seq, each.until_seq): each for each in row.intervals if not each.is_open}
+    ended = None
+    for period in row.periods:
+        seqs = period.from_seq, period.until_seq
+        interval = indexes.get(seqs) or Interval(0, period.from_seq, 0, _UNKNOWN_INDEX, period.until_seq)
+        if message_id <= period.from_id:
+            return Verdict(False if ended else None, "joined_later", interval, ended)
+        if message_id <= period.until_id:
+            return Verdict(True, "member", interval)
+        ended = interval
+    if not row.is_member:
+        return Verdict(False, "removed_before", ended) if ended else Verdict(None, "no_member")
+    if message_id <= row.joined_id:
+        return Verdict(False if ended else None, "joined_later", row.intervals[-1], ended)
+    return Verdict(True, "member", row.intervals[-1])
+
+
+def _is_root_hidden(state: State, context: MessageContext, uid: str) -> bool:
+    """Whether the chat's rules, or the forgetting of a former holder of the uid, keep a thread's pushes from a user."""
+    if context.thread is None:
+        return False
+    head = state.peek_head(channel_part(context.home))
+    may_be_hidden = context.home.type == PERSON or (head is not None and head.limits_history)
+    return may_be_hidden and visibility_of(state, context.channel, uid).first_seq == HIDDEN_SEQ
+
+
 def _last_membership_seq(context: MessageContext, row: UserRow | None) -> int:
     """The seq of the last message before a former member was removed; -1 if unknown.
 
@@ -143,7 +191,7 @@ def _describe_removal(state: State, context: MessageContext, row: UserRow | None
     if row is None or last_seq < 0:
         return None
     # The row was last updated at the removal, unless a later message shows that the user changed it since.
-    until_ms = time_bounds(state, context.part, last_seq, row.created_ms, row.updated_ms)
+    until_ms = time_bounds(state, channel_part(context.home), last_seq, row.created_ms, row.updated_ms)
     if until_ms[1] == row.updated_ms:
         until_ms = (row.updated_ms, row.updated_ms)
     return Membership(
@@ -192,11 +240,13 @@ def describe_membership(state: State, context: MessageContext, row: UserRow | No
         from_log_index=interval.from_index,
         from_seq=first,
         # The row was created when the user first joined or earlier, and updated whenever they joined.
-        from_ms=time_bounds(state, context.part, first, created_ms, updated_ms, is_cmd=context.is_cmd),
+        from_ms=time_bounds(state, channel_part(context.home), first, created_ms, updated_ms, is_cmd=context.is_cmd),
     )
     if not interval.is_open:
-        result.until_log_index, result.until_seq = interval.until_index, last
-        result.until_ms = time_bounds(state, context.part, last, result.from_ms[0], updated_ms, is_cmd=context.is_cmd)
+        result.until_log_index, result.until_seq = max(interval.until_index, 0), last
+        result.until_ms = time_bounds(
+            state, channel_part(context.home), last, result.from_ms[0], updated_ms, is_cmd=context.is_cmd
+        )
     return result
 
 
@@ -217,6 +267,8 @@ def time_bounds(
 
 def is_hidden_by_rules(state: State, context: MessageContext, uid: str, row: UserRow | None) -> bool:
     """Whether the chat's rule on history keeps a stored message from a user."""
+    if context.thread is not None:
+        return _is_root_hidden(state, context, uid)
     head, message = state.peek_head(context.part), context.message
     if head is None or not head.limits_history or message is None or uid in implicit_members(context.channel):
         return False
@@ -226,9 +278,13 @@ def is_hidden_by_rules(state: State, context: MessageContext, uid: str, row: Use
     return not visibility_of(state, context.channel, uid, is_cmd=context.is_cmd, row=row, head=head).includes(message)
 
 
-def is_hidden_by_import(context: MessageContext, row: UserRow | None) -> bool:
-    """Whether the server from which a message was imported had hidden it from a user."""
+def is_hidden_by_import(state: State, context: MessageContext, row: UserRow | None) -> bool:
+    """Whether the server from which a message was imported had hidden it, or a reply's root, from a user."""
     message = context.message
+    if context.thread is not None:
+        return (
+            row is not None and 0 < root_seq_of(state, context.thread, state.peek_head(context.part)) <= row.hidden_seq
+        )
     return row is not None and message is not None and not context.is_cmd and message.message_seq <= row.hidden_seq
 
 
@@ -236,7 +292,11 @@ def find_sync_path(
     state: State, context: MessageContext, uid: str, row: UserRow | None, verdict: Verdict
 ) -> Sync | None:
     """How a device that missed the message gets it later; None if the user was no recipient, or may not read it."""
-    if verdict.recipient is False or is_hidden_by_import(context, row) or is_hidden_by_rules(state, context, uid, row):
+    if (
+        verdict.recipient is False
+        or is_hidden_by_import(state, context, row)
+        or is_hidden_by_rules(state, context, uid, row)
+    ):
         return None
     sync = _sync_path(state, context, uid, row)
     return sync if verdict.recipient or sync.way == "conversation" else None
@@ -247,6 +307,12 @@ def _sync_path(state: State, context: MessageContext, uid: str, row: UserRow | N
     if message is None:
         return Sync(way="none")
     seq = message.message_seq
+    if context.thread is not None:
+        thread = access_of(state, context.channel, uid, now_ms=context.now_ms)
+        is_sent = any(message.message_id in ids for ids in thread.home.reply_ids)
+        is_fetched = is_sent and logged_reply(state, thread.home.part, message.message_id) is not None
+        read = thread.read_seq if thread.is_following else 0
+        return Sync(way="replies" if is_fetched else "thread", from_seq=read + 1, done=read >= seq)
     if context.is_cmd:
         if message.recipients is not None:
             # The row is deleted when the user acknowledges the message.

@@ -23,6 +23,7 @@ REASONS = {
     "no_member": "removed, or never a member",
     "pushed": "a node pushed it to them; their membership at that time is no longer on record",
     "not_kept": "the message is not stored, so the members at that time are unknown",
+    "root_hidden": "the message that began this thread is hidden from them",
     "system_account": "the system account gets no pushes",
 }
 END_REASONS = {
@@ -53,6 +54,11 @@ def add_sentences(answer: Explanation) -> None:
     message, covers = answer.message, all(node.covers for node in answer.nodes)
     answer.notes += [_describe_hook(request) for request in answer.questions]
     answer.notes += [_describe_gap(node) for node in answer.nodes if not node.covers]
+    if answer.thread_root_message_id:
+        template = (
+            "A reply to message {root}. Members, and the seqs of their joining and leaving, are those of its chat."
+        )
+        answer.notes.append(sentence(template, root=answer.thread_root_message_id))
     for user in answer.users:
         user.result = _result(user, message, covers=covers)
         connected = [session for session in user.sessions if _was_connected(session, message.sent_ms)]
@@ -124,6 +130,10 @@ def _result(user: UserFacts, message: MessageFacts, *, covers: bool) -> Sentence
         return sentence("Will not be synced: the chat's rules hide it from them", WARNING)
     connected = [session for session in user.sessions if _was_connected(session, message.sent_ms)]
     is_stored = sync is not None and sync.way != "none"
+    if sync is not None and sync.way == "thread":
+        if covers and all(session.known for session in connected):
+            return sentence("Not delivered: it was not pushed, and no sync returns it", WARNING)
+        is_stored = False
     if not covers or not all(session.known for session in connected):
         after = "; comes with the next sync" if is_stored else ""
         return sentence(f"Unknown whether it was pushed{after}", WARNING)
@@ -155,7 +165,7 @@ def _describe_user(user: UserFacts) -> Iterator[Sentence]:
         yield sentence("blocks the sender now: in groups, their app may hide the message")
     if user.moderator:
         yield sentence("a moderator of the chat now")
-    if user.hidden:
+    if user.hidden and user.why != "root_hidden":
         yield sentence("cannot read it: the chat shows members only the messages since they last joined")
     if user.system:
         yield sentence("a system account: may send anywhere")
@@ -203,6 +213,10 @@ def _describe_sync(sync: Sync, *, was_pushed: bool) -> Sentence:
         return sentence("read or acknowledged")
     if sync.way == "history":
         return sentence("only in the history: the channel is not in their chat list")
+    if sync.way == "thread":
+        return sentence("only in the thread's history")
+    if sync.way == "replies":
+        return sentence("Wukong's SDKs fetch it when they reconnect; other apps must open the thread")
     if was_pushed:
         return sentence("not read yet: the next sync also returns it, starting at seq {seq}", seq=sync.from_seq)
     return sentence("the next sync returns it, starting at seq {seq}", seq=sync.from_seq)

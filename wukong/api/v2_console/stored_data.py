@@ -214,8 +214,12 @@ class StoredDataRoutes:
             ),
             limit=query.limit,
         )
-        located = ((each.channel, self._slots.local_message(each.channel, each.message_seq)) for each in locations)
-        data = (_message(self._slots, channel, message) for channel, message in located if message is not None)
+        located = ((self._slots.found_in(each.slot, each.channel), each) for each in locations)
+        data = (
+            _message(slots, each.channel, message)
+            for slots, each in located
+            if (message := slots.local_message(each.channel, each.message_seq)) is not None
+        )
         fields = {"total": 0 if query.node_id else total, **_partial_mark(self._full_scan, query.channel_id)}
         return await responses.stream_list(request, data, "data", lambda: fields)
 

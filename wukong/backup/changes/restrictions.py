@@ -9,7 +9,7 @@ from wukong.backup.changes.change_list import Change, ChangeList, Details, Kind
 from wukong.channel import commands
 from wukong.channel.commands import OP_ADD, OP_CLEAR, OP_REMOVE, OP_SET
 from wukong.channel.messages.deletion.erasure_records import erasure_digest
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, home_of
 from wukong.channel.schema.row_keys import channel_part
 from wukong.constants import PERSON
 from wukong.limits import SECOND_MS
@@ -22,7 +22,7 @@ HARMLESS_COMMANDS: Final[frozenset[type[commands.Command]]] = frozenset((
     commands.ReserveFile, commands.ReviveFile, commands.BeginUpload, commands.FinishUpload,
     # They change how a chat is shown, or what was delivered, but not who may read or send.
     commands.PinMessage, commands.MarkConversation, commands.SetChat, commands.ShowAnswerState,
-    commands.AcknowledgeCommands, commands.RememberSync, commands.AcknowledgeSync,
+    commands.MarkThread, commands.AcknowledgeCommands, commands.RememberSync, commands.AcknowledgeSync,
     # They continue a change that another command names.
     commands.ContinueReplacement, commands.PutCopy, commands.DeleteOutboxRecords,
     commands.ForgetInChannel, commands.ForgetLogins, commands.ConfirmForgetting, commands.EndRevokedSessions,
@@ -109,8 +109,8 @@ class Restrictions:
 
     def _name_erasure(self, uid: str, channel: ChannelId, *, has_found: bool) -> bool:
         """Tell the erasure of a user, which has left a record in the slot before, from a moderator's of one message."""
-        for scope, digest in ((None, erasure_digest(uid)), (channel, erasure_digest(uid, channel_part(channel)))):
-            if digest in self._erasure_digests:
+        for scope in (None, home_of(channel), channel):
+            if (digest := erasure_digest(uid, channel_part(scope) if scope else b"")) in self._erasure_digests:
                 self._named_digests.add(digest)
                 self._switch(Change("erasure", uid, scope))
                 if has_found:
@@ -122,6 +122,8 @@ class Restrictions:
         """Name an erasure by its files, which it also finds if their messages are recalled or were never sent."""
         uid, channel = command.uid, command.channel
         if not command.seq:
+            if channel and erasure_digest(uid, channel_part(home_of(channel))) in self._erasure_digests:
+                channel = home_of(channel)
             self._named_digests.add(erasure_digest(uid, channel_part(channel)) if channel else erasure_digest(uid))
         change = Change("erased_message" if command.seq else "erasure", uid, channel, command.seq)
         if change not in self.changes:

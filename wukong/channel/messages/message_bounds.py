@@ -12,11 +12,14 @@ from wukong.channel.schema.effects import Message
 from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
+from wukong.constants import THREAD
 
 # Rows for each message in a list: the message, its indexes, and its change with the feed and the webhook.
 _MESSAGE_ROWS: Final = 10
 # More for one that is deleted: its tombstone, and the end of its pin.
 _DELETION_ROWS: Final = 4
+# More for a reply: the indexes and the head of its chat.
+_REPLY_ROWS: Final = 3
 
 
 def mention_index(state: State, channel: ChannelId, payload: bytes) -> Bound:
@@ -31,7 +34,8 @@ def payload_index(state: State, channel: ChannelId, payload: bytes) -> Bound:
 
 def message_insertion(channel: ChannelId, message: Message) -> Bound:
     """Importing a message."""
-    return bounds.rows(_MESSAGE_ROWS, bounds.size_of(channel.id, message.from_uid, message.client_msg_no))
+    rows = _MESSAGE_ROWS + (_REPLY_ROWS if channel.type == THREAD else 0)
+    return bounds.rows(rows, bounds.size_of(channel.id, message.from_uid, message.client_msg_no))
 
 
 def message_restoration(state: State, channel: ChannelId, message: Message) -> Bound:

@@ -4,7 +4,7 @@ from wukong.channel.commands import SendMessage
 from wukong.channel.messages.forgotten_marks import forgotten_seqs
 from wukong.channel.messages.mention_parser import EVERYBODY
 from wukong.channel.messages.mentions import indexed_names
-from wukong.channel.messages.messages import stored_message
+from wukong.channel.messages.messages import has_own_messages, stored_message
 from wukong.channel.messages.threads.feeds import record_reply
 from wukong.channel.messages.threads.follows import Follow, put_follow, read_follow
 from wukong.channel.messages.views.visibility import visibility_of
@@ -45,8 +45,9 @@ def index_reply(
     """Index a reply that is about to be stored. Its author, those whom it mentions and the root's author follow."""
     sender, root_id = command.from_uid, thread.root_id
     uids = [sender, *indexed_names(state, command.payload)]
-    if not head.reply_id and (author := _author_of_root(state, parent_part, head)):
-        # An author who has unfollowed before the first reply is left alone.
+    is_first = not head.reply_id or (head.has_exact_joinings and not has_own_messages(state, thread.channel))
+    if is_first and (author := _author_of_root(state, parent_part, head)):
+        # An author who has unfollowed before the first reply on this server is left alone.
         uids += [author] if read_follow(state, parent_part, root_id, author) is None else []
     for uid in uids:
         follow = read_follow(state, parent_part, root_id, uid)

@@ -209,3 +209,8 @@ def slot_of(routing_key: str, slot_count: int) -> int:
     if routing_key.startswith(_THREAD_START) and (thread := _thread_named(routing_key)) is not None:
         routing_key = thread.parent.id
     return crc32(routing_key.encode()) % slot_count
+
+
+def slots_with_id(channel_id: str, slot_count: int) -> list[int]:
+    """The slots that may have rows under an id, in order. Versions without threads hashed the whole id of one."""
+    return sorted({slot_of(channel_id, slot_count), crc32(channel_id.encode()) % slot_count})

@@ -12,7 +12,7 @@ from typing import Final
 from wukong.api.admin.restoring import FILES_PER_REQUEST, MessageFile, MissingFilesBody, MissingFilesShape
 from wukong.backup.files.saved import SavedFile
 from wukong.channel.messages.files.ids import lowest_id_of_slot, slot_of_file
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, home_of
 from wukong.cli.backup.restore_client import RestoreClient
 from wukong.cli.backup.shared import name_files
 from wukong.cli.common.output import format_count
@@ -22,6 +22,12 @@ from wukong.cli.files.transfers import list_pages
 from wukong.cli.files.verification import Verification
 
 _PROGRESS_INTERVAL_COUNT: Final = 100
+
+
+def is_in_chat(file: SavedFile, channel: ChannelId) -> bool:
+    """Whether a file belongs to a channel, or to one of its threads."""
+    own = ChannelId(file.channel_type, file.channel_id)
+    return channel in (own, home_of(own))
 
 
 class FileRevival:
@@ -53,8 +59,8 @@ class FileRevival:
             await self._find_live(slot_of_file(min(other_ids)), lambda file: file.id in other_ids)
 
     async def include_channel(self, slot: int, channel: ChannelId) -> None:
-        """Also check the files that a channel has got after the backup."""
-        await self._find_live(slot, lambda file: (file.channel_id, file.channel_type) == (channel.id, channel.type))
+        """Also check the files that a channel and its threads have got after the backup."""
+        await self._find_live(slot, lambda file: is_in_chat(file, channel))
 
     async def _find_live(self, slot: int, is_selected: Callable[[SavedFile], bool]) -> None:
         async for page in list_pages(self._admin, lowest_id_of_slot(slot)):

@@ -168,6 +168,12 @@ DeviceFlagOption = Annotated[
 DeviceId = Annotated[
     str, typer.Option("--device-id", help="The device to log in as, if the token is for only one.", metavar="ID")
 ]
+ThreadOption = Annotated[
+    int,
+    typer.Option(
+        "--thread", help="Use the thread of the message with this id.", metavar="ID", min=0, show_default=False
+    ),
+]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 AsJson = Annotated[bool, typer.Option("--json", help="Print the result as JSON.")]
 

@@ -19,7 +19,7 @@ import msgspec
 from wukong.channel.messages.imports import DIGEST_BYTES, FIRST_DIGEST
 from wukong.channel.schema.ids import ChannelId, sorted_channel
 from wukong.cli.imports.old_server import CommandCursor, Conversation, Device
-from wukong.constants import AGENT, CMD_SUFFIX, PERSON
+from wukong.constants import AGENT, CMD_SUFFIX, PERSON, THREAD
 from wukong.util import paths
 
 FILE = "import.db"
@@ -236,14 +236,14 @@ class ImportState:
         """Return users from the operator's file of whom the old server has no data."""
         return [uid for (uid,) in self._db.execute("SELECT uid FROM named WHERE met = 0 ORDER BY uid")]
 
-    def pending_channels(self, *, commands: bool = False) -> list[ChannelId]:
+    def pending_channels(self, *, commands: bool = False, without_threads: bool = False) -> list[ChannelId]:
         """Return the next channels to copy in this pass. With `commands`, logs of command messages instead.
 
         Such a log is a channel whose id ends with the command suffix, on both servers.
         """
         rows = self._db.execute(
-            "SELECT type, id FROM channels WHERE done < ? AND (substr(id, ?) = ?) = ? LIMIT ?",
-            (self.pass_number, -len(CMD_SUFFIX), CMD_SUFFIX, commands, BATCH),
+            "SELECT type, id FROM channels WHERE done < ? AND (substr(id, ?) = ?) = ? AND type != ? LIMIT ?",
+            (self.pass_number, -len(CMD_SUFFIX), CMD_SUFFIX, commands, THREAD if without_threads else -1, BATCH),
         )
         return [ChannelId(*row) for row in rows]
 

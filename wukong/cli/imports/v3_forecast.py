@@ -20,6 +20,7 @@ _UNUSABLE_UID: Final = "copied, but logins or calls refuse a uid with @, #, & or
 _UNKNOWN_VISIBILITY: Final = "streamed messages whose visibility v3 does not tell, so all lanes except main are private"
 
 _UNFINISHED: Final = "streamed messages without stream.finish, which lack any lane that was open when v3 stopped"
+_ROOTLESS: Final = "threads whose root is deleted, which only members who have all of the chat's history can read"
 _UNLISTED: Final = "conversations that return to the list, from which v3's migration from v2 had hidden them"
 
 
@@ -55,6 +56,12 @@ class Forecast:
             )
             log = index.log(channel)
             self.changes["channels whose next message gets the seq of an internal record"] += log.last_seq < log.end_seq
+        for parent, threads in index.threads().items():
+            for thread in (each for each in threads if index.log(each.channel).last_seq and not index.root_seq(each)):
+                if index.log(parent).floor_seq:
+                    self.changes[_ROOTLESS] += 1
+                else:
+                    self.differences.append(Difference("lost: the export lacks the thread's root", thread.channel, ""))
 
     def _find_lost_commands(self) -> Iterator[Difference]:
         """v3 binds any user to the command messages of a chat of two. Here they wait only for those two."""

@@ -9,13 +9,14 @@ from hashlib import blake2b
 import msgspec
 
 from wukong.channel.commands import ERASURE_DIGEST_BYTES, RecordErasure
+from wukong.channel.homes import home_in
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
 from wukong.channel.schema.formats import UNDONE_ERASURES_FORMAT
 from wukong.channel.schema.replies import DONE, Reply
-from wukong.channel.schema.row_keys import seq_part, text_part
+from wukong.channel.schema.row_keys import channel_of_part, channel_part, seq_part, text_part
 from wukong.channel.schema.rows import encode
 from wukong.channel.state import State, last_message_id
 
@@ -32,7 +33,7 @@ _decode_record = msgspec.msgpack.Decoder(ErasureRecord).decode
 
 
 def erasure_digest(uid: str, part: bytes = b"") -> bytes:
-    """The digest that names a user's erasure in a channel, or without `part` in all channels."""
+    """The digest that names a user's erasure in a channel with its threads, or without `part` in all channels."""
     return blake2b(text_part(uid) + part, digest_size=ERASURE_DIGEST_BYTES).digest()
 
 
@@ -69,7 +70,8 @@ def exempt_from_erasures(state: State, part: bytes, message: Message, *, was_era
 
 def _count_erasures(state: State, part: bytes, message: Message) -> int:
     """A number that rises with each erasure of the sender after this message; 0 before the first."""
-    rows = (state.get(row_keys.ERASURE + erasure_digest(message.from_uid, scope)) for scope in (b"", part))
+    scopes = {b"", part, channel_part(home_in(state, channel_of_part(part)))}
+    rows = (state.get(row_keys.ERASURE + erasure_digest(message.from_uid, scope)) for scope in scopes)
     records = (_decode_record(row) for row in rows if row is not None)
     return sum(record.count for record in records if message.message_id <= record.last_message_id)
 

@@ -25,9 +25,10 @@ from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import Bound
 from wukong.channel.rules.registry import NoSubjects, rule
 from wukong.channel.schema import row_keys
+from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.replies import DONE, NOT_FOUND, Reply
-from wukong.channel.schema.row_keys import channel_part, prefix_end, seq_part
-from wukong.channel.state import State
+from wukong.channel.schema.row_keys import channel_of_part, channel_part, prefix_end, seq_part
+from wukong.channel.state import State, scan_page
 from wukong.limits import FILES_PER_COMMAND
 
 _EXPIRING_STATES: Final = frozenset(FileState) - {FileState.LIVE, FileState.DELETING}
@@ -49,6 +50,13 @@ def erasable_files(state: State, command: EraseFiles, *, limit: int) -> list[str
         prefix += seq_part(command.seq)
     rows = state.scan(prefix, prefix_end(prefix), limit=limit)
     return [key[-ID_CHARS:].decode() for key, _ in rows]
+
+
+def channels_with_erasable_files(state: State, uid: str, *, start: bytes, limit: int) -> tuple[set[ChannelId], bytes]:
+    """Page of the channels in which a user has files that no message names (see queries.py). limit: files read."""
+    keys, next_start = scan_page(state, uploader_prefix(uploader_digest(uid)), start, limit)
+    rows = _rows_of(state, [key[-ID_CHARS:].decode() for key, _ in keys])
+    return {channel_of_part(row.part) for _, row in rows}, next_start
 
 
 @rule(

@@ -16,6 +16,7 @@ from wukong.channel.messages.changes import store_changed, store_unchanged, was_
 from wukong.channel.messages.deletion.erasure_records import exempt_from_erasures, is_sender_erased
 from wukong.channel.messages.deletion.retention import MAX_NAMED_MESSAGES, emptied, trims_of
 from wukong.channel.messages.files.binding import bind_files
+from wukong.channel.messages.forgotten_marks import forgotten_seqs, mark_forgotten, was_forgotten
 from wukong.channel.messages.idempotency import index_client_number, message_by_client_number
 from wukong.channel.messages.imports import is_valid_message
 from wukong.channel.messages.mentions import index_mentions
@@ -25,6 +26,7 @@ from wukong.channel.messages.message_bounds import (
 from wukong.channel.messages.messages import ERASED, import_key, imported_seq, is_erased, message_by_id, stored_message
 from wukong.channel.messages.reactions import repeat_reactions
 from wukong.channel.messages.streams import lacks_lanes, put_lane, put_message_stream
+from wukong.channel.messages.threads.feeds import LoggedReply, log_reply, put_feed_entry
 from wukong.channel.permissions import SYSTEM_ERROR
 from wukong.channel.rules import bounds
 from wukong.channel.rules.registry import NoSubjects, rule
@@ -33,10 +35,11 @@ from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Change, ExtraChanged, Message, MessageChanged, MessageRestored, with_change
 from wukong.channel.schema.field_types import MAX_I63
 from wukong.channel.schema.formats import CHANGES_FORMAT, COMPLETE_FEEDS_FORMAT, EXTRAS_FORMAT, FINAL_DELETION_FORMAT
+from wukong.channel.schema.ids import Thread, thread_of
 from wukong.channel.schema.replies import DONE, Reply
 from wukong.channel.schema.row_keys import channel_part, seq_part
-from wukong.channel.schema.rows import encode
-from wukong.channel.state import State
+from wukong.channel.schema.rows import Head, encode
+from wukong.channel.state import State, timestamp_of_id
 from wukong.constants import FROM_BOT, LOCKED
 from wukong.limits import MAX_EVENT_LANE_BYTES, MAX_EVENT_LANES
 
@@ -76,6 +79,7 @@ def restore_messages(state: State, command: RestoreMessages) -> Reply:
     if head is None:
         return DONE
     imported = imported_seq(state, part, is_cmd=False)
+    thread = thread_of(command.channel) if head.root_seq else None
     has_complete_feeds = state.settings.format >= COMPLETE_FEEDS_FORMAT
     first_seq, count, reaction_rows = head.first_seq, 0, 0
     for message, change in zip_longest(command.messages, command.changes):
@@ -105,6 +109,8 @@ def restore_messages(state: State, command: RestoreMessages) -> Reply:
             state.put(row_keys.MESSAGE + part + seq_part(message.message_seq), encode(message))
             index_mentions(state, part, message)
         _index(state, part, message, is_imported=message.message_seq <= imported)
+        if thread is not None and message.message_seq > head.foreign_seq:
+            _index_reply(state, thread, head, message, is_imported=message.message_seq <= imported)
         if not message.flags & ERASED:
             exempt_from_erasures(state, part, message, was_erased=was_erased)
             bind_files(state, part, message, is_restored=True)
@@ -165,6 +171,19 @@ def _index(state: State, part: bytes, message: Message, *, is_imported: bool) ->
     own = row_keys.LAST_SENT_SEQ + part + message.from_uid.encode()
     if (state.get(own) or b"") < seq:
         state.put(own, seq)
+
+
+def _index_reply(state: State, thread: Thread, head: Head, reply: Message, *, is_imported: bool) -> None:
+    part, parent_part, uid = channel_part(thread.channel), channel_part(thread.parent), reply.from_uid
+    if not is_imported:
+        log_reply(state, parent_part, LoggedReply(reply.message_id, thread.root_id, reply.message_seq))
+    if head.feed_number:
+        put_feed_entry(state, parent_part, thread.root_id, head)
+    # Forgetting leaves no mark in a thread that has lost the user's replies. Their row in the chat began afterwards.
+    if was_forgotten(state, parent_part, uid) and (forgotten_seqs(state, part, uid) or (0,))[0] < reply.message_seq:
+        row = state.user(parent_part, uid)
+        if row is None or timestamp_of_id(reply.message_id) < row.created_ms:
+            mark_forgotten(state, part, Head(last_seq=reply.message_seq), uid)
 
 
 def _is_valid_lane(lane: RestoredLane) -> bool:

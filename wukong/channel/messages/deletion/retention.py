@@ -11,6 +11,7 @@ import msgspec
 from wukong.channel.commands import EraseMessages, EraseStream, PutRetention, RetentionPolicy, TrimMessages
 from wukong.channel.guards import subjects
 from wukong.channel.guards.subjects import Subject
+from wukong.channel.homes import has_only_foreign_messages, home_in
 from wukong.channel.integrations.webhooks import add_change_event
 from wukong.channel.messages.changes import announce_ended_pin, delete_changes, store_changed
 from wukong.channel.messages.deletion.report_copies import copies_bound, delete_copies
@@ -52,7 +53,7 @@ from wukong.channel.schema.replies import DONE, Reply
 from wukong.channel.schema.row_keys import channel_part, named_prefix, read_channel_part, seq_part, waiting_key
 from wukong.channel.schema.rows import Head, encode, rows_per_command
 from wukong.channel.state import State, scan_page
-from wukong.constants import EMPTY_PAYLOAD, SETTING_STREAM
+from wukong.constants import EMPTY_PAYLOAD, SETTING_STREAM, THREAD
 
 # Limits per command: messages read, and rows deleted before it stops.
 MESSAGES_PER_COMMAND = 64
@@ -94,7 +95,7 @@ def _trim_bound(state: State, c: TrimMessages) -> Bound:
 
 
 def _trim_subjects(state: State, c: TrimMessages) -> list[Subject]:
-    policy = subjects.value("retention", c.channel, is_changed=False)
+    policy = subjects.value("retention", home_in(state, c.channel), is_changed=False)
     return [subjects.value("contents", c.channel, operation=subjects.REMOVE), policy]
 
 
@@ -284,9 +285,15 @@ def policy_of(state: State, channel: ChannelId) -> RetentionPolicy | None:
     return None if row is None else _decode_policy(row)
 
 
+def policy_owner(channel: ChannelId, head: Head | None) -> ChannelId:
+    """The channel whose retention policy applies to one with this head: a thread's parent, or else itself."""
+    return channel if has_only_foreign_messages(head) else home_of(channel)
+
+
 def policy_in_force(state: State, slot_0: State, channel: ChannelId) -> RetentionPolicy | None:
     """The channel's own retention policy, or else the default of its type, or None. A thread has its parent's."""
-    channel = home_of(channel)
+    if channel.type == THREAD:
+        channel = policy_owner(channel, state.peek_head(channel_part(channel)))
     return policy_of(state, channel) or policy_of(slot_0, ChannelId(channel.type, ""))
 
 
