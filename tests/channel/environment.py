@@ -28,10 +28,12 @@ from tests.channel.steps import (
     random_rules,
     random_uids,
 )
+from tests.channel.thread_steps import ThreadSteps
 from tests.support.conversations import read_conversation
 from tests.support.memory_store import MemoryStore
 from wukong.channel import commands
 from wukong.channel.commands import decode_entry, encode_command, encode_entry, encode_pack
+from wukong.channel.homes import home_in
 from wukong.channel.integrations.webhooks import EVENT_NAMES, OFFLINE, UNREAD, cursor
 from wukong.channel.machine import Outcome, apply_pack
 from wukong.channel.messages.edits import request_digest
@@ -56,6 +58,7 @@ from wukong.channel.schema.effects import (
     QuestionStopped,
     SessionEnded,
     SessionStarted,
+    ThreadReach,
     WebhookAdded,
     WebhookDelivered,
 )
@@ -64,7 +67,7 @@ from wukong.channel.schema.replies import LIST_BUSY, Reply
 from wukong.channel.schema.rows import Replacement, UserRow
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.command_messages import pending_commands
-from wukong.constants import CUSTOMER_SERVICE, PERSON, TYPES_WITHOUT_CONVERSATIONS
+from wukong.constants import CUSTOMER_SERVICE, PERSON, THREAD, TYPES_WITHOUT_CONVERSATIONS
 from wukong.limits import CHAT_ROWS_BYTES, MAX_CLOCK_AHEAD_MS
 from wukong.store.overlay import Overlay
 
@@ -129,6 +132,7 @@ class ChannelEnvironment:
         self.markers = Markers(self)
         self.origins: dict[int, Origin] = {}
         self.audience: dict[ChannelId, set[str]] = {}
+        self.joined_seqs: dict[tuple[ChannelId, str], int] = {}
         # Users who were added with a conversation, one command at a time.
         self.added: dict[ChannelId, set[str]] = {}
         self.copies: list[commands.Command] = []
@@ -172,7 +176,7 @@ class ChannelEnvironment:
         if not isinstance(command, commands.SendMessage) or command.is_cmd or not reply.message_seq or reply.duplicate:
             return
         channel = command.channel
-        recipients = self.added.get(channel, set())
+        recipients = self.added.get(channel, set()) if home_in(self.state, channel) == channel else set()
         if channel.type in (PERSON, CUSTOMER_SERVICE):
             recipients = recipients.union(implicit_members(channel)) - {SYSTEM}
         for uid in recipients if channel.type not in TYPES_WITHOUT_CONVERSATIONS else ():
@@ -432,7 +436,7 @@ class ChannelEnvironment:
             changes = [message.change for message in some]
             self.propose(step.node, commands.UndeleteMessages(channel, list(map(as_sent, some)), changes, trim_count))
             return
-        if some and random.random() < 0.2 and not skipped:
+        if some and random.random() < 0.2 and not skipped and channel.type != THREAD:
             # From a log that diverged.
             message_id, seq = some[-1].message_id + 1, some[-1].message_seq + 1
             other = msgspec.structs.replace(some[-1], payload=b"other", recipients=["alice"])
@@ -470,21 +474,21 @@ class ChannelEnvironment:
         if not stored:
             return
         channel = random.choice(stored)
-        uid = random.choice(sorted({*channel.members(), *channel.implicit()}) or UIDS)
+        uid, home = random.choice(sorted(self.model.audience(channel)) or UIDS), self.model.home(channel).id
         say = commands.SendMessage(channel.id, False, "ab", random.choice(MENTIONS), trusted=True)
         for _ in range(8 if self.model.settings.format >= 6 else 1):
             message = random.choice(channel.chat[-5:]).message
             target = channel.id, message.message_seq, message.message_id + (random.random() < 0.05)
-            leave = random.choice((commands.RemoveMembers(channel.id, [uid]), commands.RemoveAllMembers(channel.id)))
-            join = commands.PutChannel(channel.id, None, [uid], create_conversations=random.random() < 0.7)
+            leave = random.choice((commands.RemoveMembers(home, [uid]), commands.RemoveAllMembers(home)))
+            join = commands.PutChannel(home, None, [uid], create_conversations=random.random() < 0.7)
             choices: list[list[commands.Command]] = [
                 [
                     commands.React(*target, who, random.choice(("", "👍", "x")), random_check(random))
                     for who in random.choices(UIDS[-3:], k=3)
                 ],
                 [commands.PinMessage(*target, uid, random.random() < 0.75, random_check(random))],
-                [say, random_conversation_command(random, channel.id, uid)],
-                [leave, say, join] if channel.id.type != PERSON else [],
+                [say, random_conversation_command(random, home, uid)],
+                [leave, say, join] if home.type != PERSON else [],
                 [commands.TrimMessages(channel.id, False, message.message_seq)],
                 [commands.React(*target, who, emoji) for who in UIDS[-4:] for emoji in ("x", "")],
             ]
@@ -537,6 +541,9 @@ class ChannelEnvironment:
 
     def _files(self, step: Step) -> None:
         FileSteps(self, step.node, Random(step.number)).run()
+
+    def _threads(self, step: Step) -> None:
+        ThreadSteps(self, step.node, Random(step.number)).run()
 
     def _room(self, step: Step) -> None:
         random = Random(step.number)
@@ -674,6 +681,11 @@ class ChannelEnvironment:
         check_chat_lists(self.overlay, self.state)
         self.markers.check()
 
+    def _reached(self, reach: ThreadReach) -> frozenset[str]:
+        channel, limit_seq = reach.parent, reach.joined_before_seq or 1 << 62
+        members = (uid for uid in self.audience.get(channel, ()) if self.joined_seqs[channel, uid] < limit_seq)
+        return frozenset([*members, *implicit_members(channel)]).difference(reach.hidden_uids)
+
     def seen(self, effects: list[Effect]) -> list[EffectTuple]:
         """Effects in the model's form. Recipients are computed as a node does: from the MembersChanged effects and the
         implicit members."""
@@ -683,10 +695,10 @@ class ChannelEnvironment:
                 case FanOut(channel=channel, message=message):
                     to = message.recipients
                     if to is None:
-                        to = [*self.audience.get(channel, ()), *implicit_members(channel)]
+                        to = self._reached(effect.reach or ThreadReach(channel))
                     seen.append(("push", channel, effect.is_cmd, message, frozenset(to), effect.node, effect.session))
                 case EventPush(channel=channel):
-                    to = frozenset([*self.audience.get(channel, ()), *implicit_members(channel)])
+                    to = self._reached(ThreadReach(home_in(self.state, channel)))
                     names = ("client_msg_no", "event_key", "event_id", "event_type", "from_uid", "message_id", "seq")
                     names = (*names, "status", "shown_id", "visibility", "occurred_at", "payload")
                     seen.append(("event", channel, to, *(getattr(effect, name) for name in names)))
@@ -697,6 +709,7 @@ class ChannelEnvironment:
                     assert len(effect.added) == len(set(effect.added) - before), "who joins was not in, and joins once"
                     before -= removed
                     before |= set(effect.added)
+                    self.joined_seqs |= {(channel, uid): effect.last_seq for uid in effect.added}
                     if effect.added or removed:
                         seen.append(("members", channel, frozenset(effect.added), removed))
                 case BlocksChanged():

@@ -25,6 +25,7 @@ from tests.channel.model_state import (
     CUSTOMER_SERVICE,
     ERASED,
     NO_PERSIST,
+    NO_SUCH_CHANNEL,
     OK,
     PERSON,
     REFUSED,
@@ -38,6 +39,7 @@ from tests.channel.model_state import (
     _size,
     digest_of,
 )
+from tests.channel.model_threads import Threads
 from wukong import limits
 from wukong.channel import commands
 from wukong.channel.integrations import bot_queue
@@ -55,7 +57,7 @@ def _is_erased(message: Message) -> bool:
     return bool(message.flags & ERASED) and not message.revoker
 
 
-class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
+class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
     """Model of one slot."""
 
     # -- the log --
@@ -116,19 +118,21 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
             )
             if self.now_ms < until_ms and not self._is_forgotten(Remembered(b"", reply, None)):
                 return msgspec.structs.replace(reply, duplicate=True)
-        message_id = self._new_id()
+        message_id, home = self._new_id(), self.home(channel)
         reason = self.permission(
-            channel, command.from_uid, is_cmd=command.is_cmd, trusted=command.trusted, was_member=was_member
+            home, command.from_uid, is_cmd=command.is_cmd, trusted=command.trusted, was_member=was_member
         )
         if command.trusted and command.obeys_bans and self.settings.format >= 16:
-            reason = self.v3_permission(channel, command.from_uid, trusted=True)
+            reason = self.v3_permission(home, command.from_uid, trusted=True)
         if reason != OK:
             return Reply(reason, message_id)
         if self._takes_foreign_stream(command):
             return Reply(28, message_id)
-        if not command.trusted and not self.passes_rule(channel, "only_moderators_post", command.from_uid):
+        if home is not channel and not self.takes_reply(channel, command):
+            return Reply(NO_SUCH_CHANNEL, message_id)
+        if not command.trusted and not self.passes_rule(home, "only_moderators_post", command.from_uid):
             return Reply(11, message_id)
-        if self.is_too_early(channel, command):
+        if self.is_too_early(home, command):
             return Reply(90, message_id)
         stored = not command.flags & NO_PERSIST
         log = channel.log(command.is_cmd)
@@ -150,10 +154,11 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
         recipients = self._recipients(channel, command)
         if stored:
             self.relist_forgotten(channel)
-            members = frozenset(channel.members() | set(channel.implicit()))
-            log.append(Stored(message, recipients, members))
+            if home is not channel:
+                self.note_reply(channel, message)
+            log.append(Stored(message, recipients, self.audience(channel)))
             self.note_new_payload(channel, log[-1], command.from_uid)
-            if not command.is_cmd:
+            if not command.is_cmd and home is channel:
                 self._list_channel(channel, command.from_uid)
                 self._cover_by_period(command.channel, message)
         reply = Reply(OK, message_id, seq, message.timestamp)
@@ -339,7 +344,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
     def _recipients(self, channel: Channel, command: commands.SendMessage) -> frozenset[str]:
         if command.recipients is not None:
             return frozenset(command.recipients)
-        return frozenset(channel.members() | set(channel.implicit()))
+        return frozenset(uid for uid in self.audience(channel) if not self.is_left_out(channel, uid))
 
     def _list_channel(self, channel: Channel, sender: str) -> None:
         """Every message puts a chat of two into both lists. Formats before 4 knew that only of the first message."""
@@ -656,7 +661,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
                 lane.last_snapshot = lane.seq, command.payload
         self.message_streams[command.channel, command.client_msg_no] = stream
         author, channel = self._take_author(stream, command), self.channel(command.channel)
-        recipients = frozenset(channel.members() | set(channel.implicit()))
+        recipients = self.audience(channel)
         facts = (command.client_msg_no, command.event_key, command.event_id, command.event_type, *author)
         as_given = (command.shown_id, command.visibility, command.occurred_at, command.payload)
         if not is_exact or not (command.is_silent or (is_repeated and is_snapshot)):

@@ -6,6 +6,7 @@ from tests.channel.model_state import (
     CUSTOMER_SERVICE,
     DENIED,
     DISBANDED,
+    EVERYTHING,
     INFO,
     LIVE,
     NOT_ALLOWED,
@@ -83,7 +84,7 @@ class Calls(ModelState):
         """Judge the next part of a bot's streamed answer."""
         if self.settings.format < 11:
             return OK
-        channel = self.channel(channel_id)
+        channel = self.home(self.channel(channel_id))
         reason = self.permission(channel, uid, is_cmd=False, trusted=False, was_member=True)
         return (
             reason if reason != OK or self.passes_rule(channel, "only_moderators_post", uid) else ONLY_MODERATORS_POST
@@ -131,7 +132,7 @@ class Calls(ModelState):
         return command.check != commands.CHECK_NONE and self.settings.format >= 9
 
     def _is_stranger(self, command: MessageCommand | ChatCommand) -> bool:
-        channel = self.channel(command.channel)
+        channel = self.home(self.channel(command.channel))
         is_vouched = command.check == commands.CHECK_VOUCHED and channel.id.type not in (PERSON, AGENT)
         return not is_vouched and not channel.has_member(command.uid)
 
@@ -145,8 +146,9 @@ class Calls(ModelState):
         if self._is_stranger(command):
             return NOT_A_MEMBER
         is_of_former_holder = command.seq <= channel.forgotten_after.get(uid, 0)
-        if command.seq <= max(channel.forgotten_upto(uid), channel.hidden_upto(uid)):
+        if command.seq <= self.unseen_upto(channel, uid):
             return NOT_FOUND
+        channel = self.home(channel)
         if getattr(command, "as_moderator", False) and self.settings.format >= 10:
             return self._moderator_reason(command, stored)
         needs_author = isinstance(command, commands.EditMessage | commands.RecallMessage)
@@ -174,10 +176,11 @@ class Calls(ModelState):
         channel, uid, seq = self.channel(command.channel), command.asker, question.message_seq
         if seq and channel.is_gone(False, seq):
             return NOT_FOUND
-        is_vouched = command.check == commands.CHECK_VOUCHED and channel.id.type not in (PERSON, AGENT)
-        if not is_vouched and not channel.has_member(uid):
+        home, unseen_upto = self.home(channel), self.unseen_upto(channel, uid)
+        is_vouched = command.check == commands.CHECK_VOUCHED and home.id.type not in (PERSON, AGENT)
+        if not is_vouched and not home.has_member(uid):
             return NOT_A_MEMBER
-        if 0 < seq <= max(channel.forgotten_upto(uid), channel.hidden_upto(uid)):
+        if 0 < seq <= unseen_upto or unseen_upto == EVERYTHING:
             return NOT_FOUND
         is_of_former_holder = seq <= channel.forgotten_after.get(uid, -1)
         return NOT_THE_AUTHOR if question.from_uid != uid or is_of_former_holder else OK
@@ -194,7 +197,7 @@ class Calls(ModelState):
         return OK if uid in channel.moderators else replies.NOT_A_MODERATOR
 
     def _moderator_reason(self, command: MessageCommand, stored: Stored) -> int:
-        channel, uid = self.channel(command.channel), command.uid
+        channel, uid = self.home(self.channel(command.channel)), command.uid
         if (reason := self.role_reason(channel, uid)) != OK:
             return reason
         if isinstance(command, commands.PinMessage):

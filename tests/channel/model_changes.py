@@ -14,6 +14,11 @@ TOO_MANY_REACTIONS, TOO_MANY_PINS = 304, 305
 SYNC_ONCE, STREAMED = 4, 2
 
 
+def _is_disbanded(channel: Channel) -> bool:
+    info = (channel.parent or channel).info
+    return info is not None and info.disband
+
+
 class Changes(Calls):
     """The part of the model that changes stored messages."""
 
@@ -45,7 +50,7 @@ class Changes(Calls):
 
     def _on_EditMessage(self, command: commands.EditMessage) -> Reply:
         channel, stored = self.channel(command.channel), self._target(command)
-        if stored is None or (channel.info is not None and channel.info.disband):
+        if stored is None or _is_disbanded(channel):
             return Reply(NOT_FOUND)
         message = stored.message
         if message.flags & (ERASED | SYNC_ONCE) or message.setting & STREAMED:
@@ -59,7 +64,7 @@ class Changes(Calls):
             return Reply(VERSION_CONFLICT)
         if refusal := self.change_refusal(command, stored):
             return refusal
-        if command.check and self._edits_too_often(channel, command.uid):
+        if command.check and self._edits_too_often(self.home(channel), command.uid):
             return Reply(90)
         content = msgspec.structs.replace(message, payload=command.payload)
         reply = self._change(channel, stored, content, message.version)
@@ -127,8 +132,8 @@ class Changes(Calls):
             del self.message_streams[key]
 
     def _intact_target(self, command: commands.React | commands.PinMessage) -> Stored | Reply:
-        info, stored = self.channel(command.channel).info, self._target(command)
-        if stored is None or (info is not None and info.disband):
+        stored = self._target(command)
+        if stored is None or _is_disbanded(self.channel(command.channel)):
             return Reply(NOT_FOUND)
         return Reply(NOT_UPDATABLE) if stored.message.flags & ERASED else stored
 
@@ -166,20 +171,15 @@ class Changes(Calls):
         if command.on == (seq in channel.pins):
             return Reply(duplicate=True)
         if command.on and len(channel.pins) >= pins.MAX_PINS_PER_CHANNEL:
-            upto = self._unseen_upto(channel, command)
-            protected = () if command.uid in channel.moderators else channel.moderators
+            upto, moderators = self.unseen_upto(channel, command.uid), self.home(channel).moderators
+            upto = max(upto, self.deleted_upto(channel, command.uid) if command.check else 0)
+            protected = () if command.uid in moderators else moderators
             hidden = [each for each, (uid, _) in channel.pins.items() if each <= upto < seq and uid not in protected]
             if not hidden or self.settings.format < 11:
                 return Reply(TOO_MANY_PINS)
             self._set_pin(channel, channel.chat[hidden[0] - 1], "", on=False)
         self._set_pin(channel, stored, command.uid, on=command.on)
         return Reply()
-
-    def _unseen_upto(self, channel: Channel, command: commands.PinMessage) -> int:
-        uid = command.uid
-        forgotten = channel.forgotten_upto(uid)
-        deleted = channel.conversations[uid].deleted if command.check and uid in channel.conversations else 0
-        return max(channel.hidden_upto(uid), forgotten, deleted)
 
     def _set_pin(self, channel: Channel, stored: Stored, uid: str, *, on: bool) -> None:
         seq = stored.message.message_seq

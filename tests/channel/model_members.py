@@ -217,6 +217,7 @@ class Members(Calls):
         conversation.has_joined_id = False
         if self.settings.format >= 16 and channel.id.type not in (TEMP, LIVE):
             conversation.periods.append(range(channel.before_membership[uid][False] + 1, len(channel.chat) + 1))
+            conversation.left_id = self.last_id
 
     def _leave(self, channel: Channel, uid: str) -> None:
         channel.history.append((self.position, uid, False))
@@ -279,8 +280,11 @@ class Members(Calls):
                 self._join(channel, uid, create_conversations=False)
             # It includes the earlier messages, unless the machine still knows of an earlier membership.
             since = channel.before_membership[uid] = self.imported_since[self.position, channel_part(channel.id), uid]
-            if had is not None and since == (0, 0):
-                had.periods.clear()
+            if since == (0, 0):
+                for reply in (each for thread in channel.threads for each in thread.chat):
+                    reply.members |= {uid}
+                if had is not None:
+                    had.periods, had.left_id = [], 0
             was_member = any(who == uid and not joined for _, who, joined in channel.history)
             assert since == (0, 0) or ((was_member or had) and since == (len(channel.chat), len(channel.commands)))
         self._record_change(b"m", command.channel, command.uids, True)
@@ -398,7 +402,8 @@ class Members(Calls):
             end = last if conversation.visible_until is None else conversation.visible_until
             if command.op == DELETE_CHAT:
                 conversation.move(deleted=min(last, upto))
-                conversation.is_opened = False
+                reply_id = min(command.upto_reply_id, channel.last_reply_id())
+                conversation.is_opened, conversation.deleted_id = False, max(conversation.deleted_id, reply_id)
                 if not last and self.settings.format >= 9:
                     channel.deleted_empty_by.add(command.uid)
             elif left >= 0:

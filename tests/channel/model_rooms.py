@@ -76,6 +76,10 @@ class Rooms(Members, Users):
             self.delete_reminders(channel, uid)
             channel.mute_toggles.pop(uid, None)
             channel.switches.pop(uid, None)
+            channel.follows.pop(uid, None)
+            channel.thread_marks.pop(uid, None)
+            for reply in channel.chat if channel.parent and uid not in channel.parent.implicit() else ():
+                reply.members -= {uid}
             channel.deleted_empty_by.discard(uid)
             had_row = old is not None and (old.exists or old.visible_until is not None or uid in channel.implicit())
             if had_row and self.settings.format >= 8:
@@ -85,7 +89,7 @@ class Rooms(Members, Users):
                 channel.forgotten.add(uid)
                 channel.ever_forgotten[uid] = len(channel.chat)
         for event in self.events:
-            if event.message and event.message.recipients is None and uid not in self.channel(event.channel).implicit():
+            if event.message and event.message.recipients is None and uid not in self.home(self.channel(event.channel)).implicit():
                 event.recipients -= {uid}
         record = self.channel(ChannelId(PERSON, uid))
         if not (record.deny or record.allow or record.ever_send_banned or (record.info and record.info.disband)):

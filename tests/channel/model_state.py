@@ -1,6 +1,7 @@
 """State of the model of a slot, and queries on it. Everything is kept for ever, and nothing is computed in advance."""
 
 import json
+from collections import Counter
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Any
@@ -9,7 +10,7 @@ from zlib import crc32
 from wukong.channel.commands import ChannelInfo, Command, NodeRow, ReportedContent, RetentionPolicy, StageMembers
 from wukong.channel.integrations.webhooks import ChangeEvent, ReminderProgress, SessionChange
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, thread_of
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.rows import Replacement, Settings
 from wukong.channel.users.conversation_reads import Conversation
@@ -23,6 +24,8 @@ OK, AUTH_FAIL, NOT_MEMBER, DENIED, KICK, NOT_ALLOWED, REFUSED, BAN = 1, 2, 3, 4,
 DISBANDED, SEND_BAN = 24, 25
 NO_PERSIST = 1
 ERASED = 16
+NO_SUCH_CHANNEL = 5
+EVERYTHING = 1 << 60
 COPY_USER, COPY_PAIR, COPY_SETTINGS, COPY_SYSTEM_UIDS, COPY_BOT, COPY_STRANGERS = 1, 2, 3, 4, 5, 6
 
 NOTIFY, OFFLINE, ONLINE, CHANGE, BLOCK, REPORT, UNREAD = 1, 2, 4, 8, 64, 128, 48
@@ -58,10 +61,14 @@ class Stored:
         self.reactions: dict[str, tuple[str, int, int]] = {}
 
     def mentions(self, uid: str) -> bool:
-        if not self.can_mention or self.message.from_uid == uid or not self.message.payload.endswith(b"}"):
+        if not self.can_mention or self.message.from_uid == uid:
             return False
-        mention = json.loads(self.message.payload).get("mention", {})
+        mention = mention_in(self.message.payload)
         return (mention.get("all") == 1 and self.can_mention_all) or uid in mention.get("uids", ())
+
+
+def mention_in(payload: bytes) -> dict[str, Any]:
+    return json.loads(payload).get("mention", {}) if payload.endswith(b"}") else {}
 
 
 def as_sent(message: Message) -> Message:
@@ -91,6 +98,10 @@ class ConversationState:
     periods: list[range] = field(default_factory=list)
     """The seqs of each membership that has ended since format 16."""
     has_joined_id: bool = False
+    left_id: int = 0
+    """The slot's last message id when the last of those memberships ended."""
+    deleted_id: int = 0
+    """The user has deleted the replies up to this id."""
 
     def move(self, *, read: int = 0, deleted: int = 0) -> None:
         """Move positions forward, and across absences that directly follow them."""
@@ -193,6 +204,25 @@ class Channel:
     dropped_reaction: int = 0
     # The last seqs of the messages and command messages that are not from each member's present membership.
     before_membership: dict[str, tuple[int, int]] = field(default_factory=dict)
+    # The threads that have had a reply, in the order of their last ones.
+    threads: list[Channel] = field(default_factory=list, repr=False, compare=False)
+    # uid -> how often their marks in the threads have changed.
+    thread_marks: Counter[str] = field(default_factory=Counter)
+    # Of a thread, from its first reply on. foreign_seq: the last message that an older format has stored there.
+    parent: Channel | None = field(default=None, repr=False, compare=False)
+    root_seq: int = 0
+    foreign_seq: int = 0
+    # uid -> whether they follow the thread, and their read position.
+    follows: dict[str, tuple[bool, int]] = field(default_factory=dict)
+
+    def replies(self) -> list[Stored]:
+        """The replies that a thread still has."""
+        return [each for each in self.kept(False) if self.parent and each.message.message_seq > self.foreign_seq]
+
+    def last_reply_id(self) -> int:
+        """The id of the newest reply that a thread, or any thread of a chat, has had."""
+        newest = self if self.parent else self.threads[-1] if self.threads else None
+        return 0 if newest is None else newest.chat[-1].message.message_id
 
     def set_data(self, data: bytes) -> None:
         self.data_version += data != self.data
@@ -494,6 +524,39 @@ class ModelState:
         """The channel, created if it is new: the model makes no difference between the two."""
         return self.channels.setdefault(channel, Channel(channel))
 
+    def home(self, channel: Channel) -> Channel:
+        """The channel whose members and rules count: a thread's parent, or else the channel itself."""
+        thread = thread_of(channel.id) if self.settings.format >= 16 else None
+        return channel if thread is None else self.channel(thread.parent)
+
+    def root_seq(self, thread: Channel) -> int:
+        """The seq of a thread's root. Before the first reply, it is 0 unless the parent has that message."""
+        root_id, messages = thread_of(thread.id).root_id, (each.message for each in self.home(thread).kept(False))
+        return thread.root_seq or next((each.message_seq for each in messages if each.message_id == root_id), 0)
+
+    def unseen_upto(self, channel: Channel, uid: str) -> int:
+        """The last seq that does not exist for a user. A thread exists if its root does."""
+        home = self.home(channel)
+        upto = max(home.forgotten_upto(uid), home.hidden_upto(uid))
+        if home is channel:
+            return upto
+        if self.root_seq(channel) <= upto:
+            return EVERYTHING
+        return channel.foreign_seq if channel.parent else len(channel.chat)
+
+    def deleted_upto(self, channel: Channel, uid: str) -> int:
+        """The last seq that a user has deleted with the chat."""
+        conversation = self.home(channel).conversations.get(uid, ConversationState())
+        if self.home(channel) is channel:
+            return conversation.deleted
+        replies = (each.message for each in channel.replies())
+        return max((each.message_seq for each in replies if each.message_id <= conversation.deleted_id), default=0)
+
+    def audience(self, channel: Channel) -> frozenset[str]:
+        """The present members. In a thread: the parent's, whether or not the root exists for them."""
+        home = self.home(channel)
+        return frozenset(home.members() | set(home.implicit()))
+
     def is_system(self, uid: str) -> bool:
         return uid == self.settings.system_uid or uid in self.system_uids
 
@@ -504,7 +567,7 @@ class ModelState:
         """A payload's mentions and files are judged when it is stored."""
         self._rewritten.append((channel, stored))
         stored.can_mention = self.settings.format >= 6
-        stored.can_mention_all = self.passes_rule(channel, "only_moderators_mention_all", author)
+        stored.can_mention_all = self.passes_rule(channel.parent or channel, "only_moderators_mention_all", author)
 
     # -- webhooks --
 

@@ -1,0 +1,58 @@
+"""Model: who may reply in a thread, who gets the reply, and who follows."""
+
+from tests.channel.model_calls import Calls
+from tests.channel.model_state import EVERYTHING, PERSON, Channel, mention_in
+from wukong.channel import commands
+from wukong.channel.schema.effects import Message
+from wukong.channel.schema.replies import NOT_A_MEMBER, NOT_FOUND, Reply
+
+
+class Threads(Calls):
+    """A thread is a channel of the model whose `home` is another one."""
+
+    def is_left_out(self, channel: Channel, uid: str) -> bool:
+        """Whether a member gets no replies in a thread. An import that hides a group's root has no effect on pushes."""
+        home = self.home(channel)
+        if home is channel:
+            return False
+        if home.id.type == PERSON:
+            return self.unseen_upto(channel, uid) == EVERYTHING
+        return "history_from_joining" in home.rules and home.before_membership[uid][False] >= self.root_seq(channel)
+
+    def takes_reply(self, thread: Channel, command: commands.SendMessage) -> bool:
+        if command.is_cmd or command.recipients is not None or not self.root_seq(thread):
+            return False
+        home = self.home(thread)
+        is_limited = home.id.type == PERSON or "history_from_joining" in home.rules
+        return command.trusted or not is_limited or self.unseen_upto(thread, command.from_uid) != EVERYTHING
+
+    def note_reply(self, thread: Channel, reply: Message) -> None:
+        """Before a reply is stored, its author, those whom it mentions and the root's author begin to follow."""
+        parent, uids = self.home(thread), [reply.from_uid, *mention_in(reply.payload).get("uids", ())]
+        if thread.parent is None:
+            thread.parent, thread.root_seq, thread.foreign_seq = parent, self.root_seq(thread), len(thread.chat)
+            author = parent.chat[thread.root_seq - 1].message.from_uid
+            if author not in thread.follows and thread.root_seq > parent.forgotten_after.get(author, 0):
+                uids.append(author)
+        parent.threads = [*(each for each in parent.threads if each is not thread), thread]
+        for uid in uids:
+            is_following = thread.follows.get(uid, (False, 0))[0]
+            if not is_following and parent.has_member(uid) and self.unseen_upto(thread, uid) != EVERYTHING:
+                self._mark(thread, uid, True, len(thread.chat))
+
+    def _on_MarkThread(self, command: commands.MarkThread) -> Reply:
+        thread, uid = self.channel(command.channel), command.uid
+        if not self.home(thread).has_member(uid):
+            return Reply(NOT_A_MEMBER)
+        if self.unseen_upto(thread, uid) == EVERYTHING:
+            return Reply(NOT_FOUND)
+        (is_following, read), last = thread.follows.get(uid, (None, 0)), len(thread.chat) if thread.parent else 0
+        if command.follows not in (None, is_following):
+            self._mark(thread, uid, command.follows, last)
+        elif is_following and read < min(command.read_seq, last):
+            self._mark(thread, uid, True, min(command.read_seq, last))
+        return Reply()
+
+    def _mark(self, thread: Channel, uid: str, is_following: bool, read: int) -> None:
+        thread.follows[uid] = is_following, read
+        self.home(thread).thread_marks[uid] += 1
