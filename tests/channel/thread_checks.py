@@ -82,12 +82,14 @@ def _check_view(state: State, model: Model, thread: Channel, uid: str) -> None:
     kept = [each.message.message_seq for each in thread.kept(False)]
     assert [seq for seq in kept if view.first_seq <= seq <= view.last_seq] == list(shown), where
     assert view.last_seq == (len(thread.chat) if thread.parent and unseen_upto != EVERYTHING else 0), where
-    absent = [seq for first, last in view.absences(view.first_seq, view.last_seq) for seq in range(first, last + 1)]
-    assert [seq for seq in absent if seq in shown] == [seq for seq in shown if uid not in shown[seq].members], where
+    end_seq = view.last_seq if parent.has_member(uid) else view.departure.seq
+    absent = [seq for first, last in view.absences(view.first_seq, end_seq) for seq in range(first, last + 1)]
+    missed = [seq for seq in shown if seq <= end_seq and uid not in shown[seq].members]
+    assert [seq for seq in absent if seq in shown] == missed, where
     left_id = parent.conversations.get(uid, ConversationState()).left_id
     earlier = [seq for seq in shown if shown[seq].message.message_id <= left_id]
     if not parent.has_member(uid):
-        assert [seq for seq in shown if seq <= view.departure.seq] == earlier, where
+        assert [seq for seq in shown if seq <= end_seq] == earlier, where
         return
     assert view.departure is None, where
     mentions = (seq for seq in shown if seq not in earlier and uid in shown[seq].members and shown[seq].mentions(uid))

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from tests.scenarios.judge import History
+from tests.scenarios.judge import Change, History, Sent
 from tests.scenarios.judge import _possible as possible_memberships
 
 _KEPT = 200
@@ -257,6 +257,34 @@ class Post:
     message_id: int = 0
 
 
+@dataclass(kw_only=True)
+class ThreadHistory(History):
+    """The replies of a thread, with the changes of its chat. is_limited: the chat has the rule `history: joined`."""
+
+    root: Post
+    is_limited: bool
+    ids: dict[int, int] = field(default_factory=dict)
+    """Each reply's message id, by its seq."""
+
+
+def possible_access(history: History, concerning: list[tuple[bool, Change]], began: float, ended: float) -> set[bool]:
+    """Whether a user may have been a recipient between two times, and whether not.
+
+    Under the rule on history, a thread's recipients are those who have been members ever since its root."""
+    possible = possible_memberships(concerning, began, ended)
+    if not isinstance(history, ThreadHistory) or not history.is_limited:
+        return possible
+    root = history.root
+    has_left = any(not joins and root.acked < change.began and change.ok < began for joins, change in concerning)
+    if has_left or True not in possible_memberships(concerning, root.sent, root.acked):
+        return {False}
+    return possible | possible_memberships(concerning, root.sent, ended) - {True}
+
+
+def may_have_left(concerning: list[tuple[bool, Change]], message: Sent) -> bool:
+    return any(not joins and change.ok >= message.sent for joins, change in concerning)
+
+
 class Stored(NamedTuple):
     """A message as a replica has it."""
 
@@ -396,13 +424,13 @@ class Delivery(Checker):
                     continue  # of an earlier episode, pushed again
                 if payload != message.payload:
                     self.report(f"{connection.label} got {payload!r} as seq {seq} of {key}, it is {message.payload!r}")
-                if possible_memberships(concerning, message.sent, message.acked) == {False}:
+                if possible_access(history, concerning, message.sent, message.acked) == {False}:
                     self.report(f"{connection.label} got seq {seq} of {key} as a stranger")
             for message in history.messages:
                 if message.seq in seqs or message.sent < connection.opened or message.payload in connection.own:
                     continue
-                if (alive or message.seq < newest) and possible_memberships(
-                    concerning, message.sent, message.acked
+                if (alive or message.seq < newest) and possible_access(
+                    history, concerning, message.sent, message.acked
                 ) == {True}:
                     self.report(
                         f"{connection.label} MISSED seq {message.seq} of {key}, sent by {message.sender} at "
@@ -423,12 +451,27 @@ class Delivery(Checker):
                     continue
                 # A user who has left since cannot sync the conversation, so only a push could have delivered the
                 # message.
-                if any(not joins and change.ok >= message.sent for joins, change in concerning):
+                if may_have_left(concerning, message):
                     continue
                 self.report(
                     f"{uid} has not got seq {message.seq} of {key}, sent by {message.sender} at {message.sent:.3f}, "
                     f"acknowledged at {message.acked:.3f}, {'neither pushed nor ' if key[1] else ''}by sync"
                 )
+
+    def replies(self, uid: str, delivered: set[int], own: set[bytes], name: str, history: ThreadHistory) -> None:
+        """Check the replies that a device has delivered, without a final sync. own: the payloads that it has sent.
+
+        Former members catch up too, unless the chat hides its history from them."""
+        concerning = history.changes_of(uid)
+        for reply in history.messages:
+            is_delivered = history.ids[reply.seq] in delivered
+            is_excused = reply.payload in own or (history.is_limited and may_have_left(concerning, reply))
+            if is_delivered in possible_access(history, concerning, reply.sent, reply.acked):
+                continue
+            if is_delivered:
+                self.report(f"{uid} got reply {reply.seq} of {name} as a stranger")
+            elif not is_excused:
+                self.report(f"{uid} MISSED reply {reply.seq} of {name}, sent at {reply.sent:.3f}")
 
     def commands(self, uid: str, channel: str, seqs: Iterable[int], history: History) -> None:
         """Check that a sync returned no command from a time when the user was not a member."""
@@ -448,7 +491,7 @@ class Refusals(Checker):
     def check(self, post: Post, history: History, bans: History, ban_reason: int) -> None:
         if post.trusted:
             return
-        member = possible_memberships(history.changes_of(post.sender), post.sent, post.answered_at)
+        member = possible_access(history, history.changes_of(post.sender), post.sent, post.answered_at)
         banned = possible_memberships(bans.changes_of(post.sender), post.sent, post.answered_at)
         if post.refused == ban_reason:
             if True not in banned:

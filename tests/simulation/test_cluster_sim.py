@@ -35,6 +35,7 @@ def test_invariants_hold_under_random_faults(seed: int, nodes: int) -> None:
     assert result.violations == []
     # An idle run would prove nothing.
     assert result.counts["commands"] > 400 and result.faults > 5
+    assert all(result.counts[each] for each in ("reply", "reply under the rule on history", "reply fetched"))
 
 
 @pytest.mark.slow
