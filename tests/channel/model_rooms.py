@@ -89,7 +89,11 @@ class Rooms(Members, Users):
                 channel.forgotten.add(uid)
                 channel.ever_forgotten[uid] = len(channel.chat)
         for event in self.events:
-            if event.message and event.message.recipients is None and uid not in self.home(self.channel(event.channel)).implicit():
+            if (
+                event.message
+                and event.message.recipients is None
+                and uid not in self.home(self.channel(event.channel)).implicit()
+            ):
                 event.recipients -= {uid}
         record = self.channel(ChannelId(PERSON, uid))
         if not (record.deny or record.allow or record.ever_send_banned or (record.info and record.info.disband)):

@@ -106,4 +106,6 @@ def audit_threads(state: State, model: Model) -> None:
     prefix, of_system = row_keys.THREAD_FOLLOW, row_keys.THREAD_FOLLOW + text_part(SYSTEM)
     marks = [(each, uid) for each in model.channels.values() for uid in each.follows if uid != SYSTEM]
     expected = {follow_key(channel_part(model.home(each).id), _root_id(each), uid) for each, uid in marks}
-    assert {key for key, _ in state.scan(prefix, row_keys.prefix_end(prefix)) if not key.startswith(of_system)} == expected
+    assert {
+        key for key, _ in state.scan(prefix, row_keys.prefix_end(prefix)) if not key.startswith(of_system)
+    } == expected
