@@ -1,7 +1,7 @@
 """The part of a simulated device that delivers replies as the SDKs do, with one position for all threads of a chat.
 
-After a login it holds the pushes back until it has fetched what it missed. So a reply is lost if a push or a page of the
-call `replies` moves the position past it.
+After a login it holds the pushes back until it has fetched what it missed. So a reply is lost if a push or a page of
+the call `replies` moves the position past it.
 """
 
 import json
