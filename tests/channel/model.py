@@ -128,7 +128,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
             return Reply(reason, message_id)
         if self._takes_foreign_stream(command):
             return Reply(28, message_id)
-        if home is not channel and not self.takes_reply(channel, command):
+        if home is not channel and not self.takes_reply(channel, command, was_member=was_member):
             return Reply(NO_SUCH_CHANNEL, message_id)
         if not command.trusted and not self.passes_rule(home, "only_moderators_post", command.from_uid):
             return Reply(11, message_id)
@@ -160,6 +160,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
             self.note_new_payload(channel, log[-1], command.from_uid)
             if not command.is_cmd and home is channel:
                 self._list_channel(channel, command.from_uid)
+            if not command.is_cmd:
                 self._cover_by_period(command.channel, message)
         reply = Reply(OK, message_id, seq, message.timestamp)
         if command.client_msg_no:

@@ -387,6 +387,7 @@ class Event:
     """seq and uids: of a further msg.offline event, whose message may not exist."""
     progress: ReminderProgress | None = None
     sessions: list[SessionChange] | None = None
+    format: int = 0
 
 
 @dataclass
@@ -582,6 +583,7 @@ class ModelState:
         kinds = set(filter(self.wants, kinds))
         if kinds:
             self.events.append(Event(len(self.events) + 1, self.now_ms, frozenset(kinds), **facts))
+            self.events[-1].format = self.settings.format
             self.woken |= kinds
 
     def add_change_event(

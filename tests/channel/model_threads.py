@@ -19,12 +19,13 @@ class Threads(Calls):
             return self.unseen_upto(channel, uid) == EVERYTHING
         return "history_from_joining" in home.rules and home.before_membership[uid][False] >= self.root_seq(channel)
 
-    def takes_reply(self, thread: Channel, command: commands.SendMessage) -> bool:
+    def takes_reply(self, thread: Channel, command: commands.SendMessage, *, was_member: bool) -> bool:
         if command.is_cmd or command.recipients is not None or not self.root_seq(thread):
             return False
         home = self.home(thread)
         is_limited = home.id.type == PERSON or "history_from_joining" in home.rules
-        return command.trusted or not is_limited or self.unseen_upto(thread, command.from_uid) != EVERYTHING
+        is_judged = is_limited and not (command.trusted or was_member)
+        return not is_judged or self.unseen_upto(thread, command.from_uid) != EVERYTHING
 
     def note_reply(self, thread: Channel, reply: Message) -> None:
         """Before a reply is stored, its author, those whom it mentions and the root's author begin to follow."""

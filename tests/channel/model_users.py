@@ -451,6 +451,9 @@ class Users(Reminders):
         kinds = {NOTIFY} if message.message_seq else set()
         if command.channel.type != AGENT and not is_silent:
             kinds.add(OFFLINE)
+        if self.home(channel := self.channel(command.channel)) is not channel:
+            # The sender of webhooks leaves out those for whom the root does not exist.
+            recipients = self.audience(channel)
         told = recipients - {"", command.from_uid, self.settings.system_uid}
         self._add_event(kinds, channel=command.channel, is_cmd=command.is_cmd, message=message, recipients=told)
         if _is_streamed_answer(message) and message.message_seq and not (command.is_cmd or is_silent):
@@ -459,6 +462,8 @@ class Users(Reminders):
     def _cover_by_period(self, channel: ChannelId, message: Message) -> None:
         delay_s = self.settings.unread_after_s or 120
         newest = [key for key, last in self.unread_checks.items() if key[0] == channel and last is None]
+        if self.channel(channel).parent and not newest and b'"mention"' not in message.payload:
+            return
         is_open = any(delay_s / 2 < due_s - self.now_ms / 1000 < delay_s + 1 for _, due_s, _ in newest)
         if not (is_open or _is_streamed_answer(message)) and self._add_unread_check(channel, message.message_seq, None):
             self.unread_checks |= dict.fromkeys(newest, message.message_seq - 1)
@@ -485,7 +490,7 @@ class Users(Reminders):
             event = webhooks.ChangeEvent(
                 command.first_seq, 1000 * command.due_s, "unread", uid, command.last_seq, 0, ""
             )
-            if self.settings.format >= 14:
+            if self.settings.format >= 14 and self.home(channel) is channel:
                 self.add_reminder(channel, event, is_answer=is_answer)
             else:
                 self._add_event({UNREAD}, channel=command.channel, change=event)
