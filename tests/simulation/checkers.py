@@ -275,7 +275,12 @@ def possible_access(history: History, concerning: list[tuple[bool, Change]], beg
     if not isinstance(history, ThreadHistory) or not history.is_limited:
         return possible
     root = history.root
-    has_left = any(not joins and root.acked < change.began and change.ok < began for joins, change in concerning)
+    between = (change for joins, change in concerning if not joins and root.acked < change.began and change.ok < began)
+    # A user who is added while a list is replaced in slices may never leave.
+    has_left = any(
+        not any(joins and other.began < change.ok and change.began < other.ok for joins, other in concerning)
+        for change in between
+    )
     if has_left or True not in possible_memberships(concerning, root.sent, root.acked):
         return {False}
     return possible | possible_memberships(concerning, root.sent, ended) - {True}

@@ -24,7 +24,7 @@ from wukong.channel.rules import bounds
 from wukong.channel.rules.bounds import LONGEST_IDS_BYTES, NOTHING
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.formats import NEWEST_FORMAT
-from wukong.channel.schema.ids import ChannelId
+from wukong.channel.schema.ids import ChannelId, Thread
 from wukong.channel.schema.replies import Reply
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
@@ -33,6 +33,7 @@ from wukong.limits import (
     MAX_EVENT_LANE_BYTES,
     MAX_FILES_PER_MESSAGE,
     MAX_MEDIA_TYPE_BYTES,
+    MAX_MENTIONS_PER_MESSAGE,
     MAX_STRING_BYTES,
     MIB,
 )
@@ -181,6 +182,26 @@ def test_messages_with_the_most_files_stay_within_their_bounds(applied: list[tup
         slot.do(command)
         assert applied[-1][1] > MAX_FILES_PER_MESSAGE * MAX_STRING_BYTES, type(command)
     assert slot.do(commands.DropFiles(first)).count == len(first)
+
+
+@pytest.mark.parametrize(("id_bytes", "count"), [(MAX_STRING_BYTES, 3), (250, MAX_MENTIONS_PER_MESSAGE)])
+def test_replies_that_make_followers_stay_within_their_bounds(
+    applied: list[tuple[Command, int]], id_bytes: int, count: int
+) -> None:
+    slot, chat = Slot(), ChannelId(2, "g" * MAX_STRING_BYTES)
+    author, sender, *mentioned = *(each * id_bytes for each in "ab"), *(uid.zfill(250) for uid in MANY[:count])
+    slot.do(PutChannel(chat, None, [author, sender, *mentioned]))
+    thread = Thread(chat, slot.do(commands.SendMessage(chat, False, author, b"root")).message_id).channel
+    slot.do(commands.SendMessage(thread, False, sender, json.dumps({"mention": {"uids": mentioned}}).encode(), sender))
+    assert applied[-1][1] > 2 * (count + 2) * MAX_STRING_BYTES
+    for _ in range(retention.MESSAGES_PER_COMMAND):
+        slot.do(commands.SendMessage(thread, False, sender, b"more"))
+    for command in (
+        commands.MarkThread(thread, author, False),
+        commands.TrimMessages(thread, False, 100),
+        commands.ForgetUser(author),
+    ):
+        assert slot.do(command).reason == 1
 
 
 def test_lists_with_long_ids_are_replaced_in_small_slices(applied: list[tuple[Command, int]]) -> None:
