@@ -37,6 +37,7 @@ from wukong.channel.homes import home_in
 from wukong.channel.integrations.webhooks import EVENT_NAMES, OFFLINE, UNREAD, cursor
 from wukong.channel.machine import Outcome, apply_pack
 from wukong.channel.messages.edits import request_digest
+from wukong.channel.messages.forgotten_marks import forgotten_seqs
 from wukong.channel.permissions import SUCCESS, is_denied
 from wukong.channel.queries import channels_with_rows
 from wukong.channel.schema.effects import (
@@ -64,6 +65,7 @@ from wukong.channel.schema.effects import (
 )
 from wukong.channel.schema.ids import ChannelId, implicit_members
 from wukong.channel.schema.replies import LIST_BUSY, Reply
+from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Replacement, UserRow
 from wukong.channel.state import KeyValue, State
 from wukong.channel.users.command_messages import pending_commands
@@ -165,7 +167,16 @@ class ChannelEnvironment:
         (reply,) = outcome.replies
         if self.model.settings.format >= 4 and reply.reason == SUCCESS:
             self._check_lists(command, reply)
+        if isinstance(command, commands.RestoreMessages | commands.UndeleteMessages):
+            self._adopt_forgotten_marks(command.channel)
         return reply
+
+    def _adopt_forgotten_marks(self, channel_id: ChannelId) -> None:
+        """The machine tells by the age of a user's row whether a restored reply is that of a forgotten holder."""
+        thread = self.model.channel(channel_id)
+        for uid in thread.parent.forgotten_after if thread.parent else ():
+            if (mark := forgotten_seqs(self.state, channel_part(channel_id), uid)) is not None:
+                thread.forgotten_after[uid] = max(mark[0], thread.forgotten_after.get(uid, 0))
 
     def _check_lists(self, command: commands.Command, reply: Reply) -> None:
         """After every message each recipient's list shows the channel, whatever was done to it before."""

@@ -577,7 +577,8 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
             seq, change = message.message_seq, change or Change()
             if command.trim_count != channel.trim_count or not channel.is_gone(False, seq):
                 continue
-            digests = [erasure_digest(message.from_uid, part) for part in (b"", channel_part(channel.id))]
+            scopes = b"", channel_part(channel.id), channel_part(self.home(channel).id)
+            digests = [erasure_digest(message.from_uid, part) for part in scopes]
             erasures = self.erasures[channel.restored_after.get(seq, 0) :]
             is_recalled = seq in channel.recalled and not message.flags & ERASED
             if is_recalled or any(digest in digests and message.message_id <= upto for digest, upto in erasures):

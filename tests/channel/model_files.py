@@ -65,8 +65,9 @@ class Files(ModelState):
             ):
                 may_return = file.state == "released" or (file.state == "erased" and is_restore)
                 is_free = file.state == "unsent" or (may_return and file.seq == message.message_seq)
-                if is_free and (file.channel, file.uid) == (channel.id, message.from_uid):
-                    file.seq = message.message_seq
+                is_here = file.channel == channel.id or (not file.seq and file.channel == self.home(channel).id)
+                if is_free and is_here and file.uid == message.from_uid:
+                    file.channel, file.seq = channel.id, message.message_seq
                     self._move(file, "live")
 
     # -- uploads --

@@ -2,7 +2,7 @@
 
 from tests.channel import model_legacy
 from tests.channel.model_calls import Calls
-from tests.channel.model_state import DENIED, OK, REFUSED, REPORT, Channel
+from tests.channel.model_state import DENIED, EVERYTHING, OK, REFUSED, REPORT, Channel
 from wukong.channel import commands
 from wukong.channel.legacy import shared_limits
 from wukong.channel.messages.messages import ERASED
@@ -14,11 +14,6 @@ from wukong.channel.users import reports
 
 def _find(channel: Channel, seq: int) -> Message | None:
     return next((each.message for each in channel.kept(False) if each.message.message_seq == seq), None)
-
-
-def _is_hidden(channel: Channel, seq: int, uid: str) -> bool:
-    is_former_holders = seq <= channel.forgotten_upto(uid)
-    return is_former_holders or seq <= channel.hidden_upto(uid)
 
 
 def _reporters(*channels: Channel) -> list[str]:
@@ -45,7 +40,7 @@ class Reports(Calls):
                 content = None
             if not command.check:
                 channel.counted_reports.add((seq, uid))
-            if message is not None and message.from_uid not in channel.moderators:
+            if message is not None and message.from_uid not in self.home(channel).moderators:
                 channel.undismissed[seq] = channel.undismissed.get(seq, 0) + 1
         channel.complaints.setdefault(seq, {})[uid] = (self.now_ms, command.why, content)
         channel.undismissed.setdefault(seq, 0)
@@ -58,7 +53,7 @@ class Reports(Calls):
         is_call = command.check and self.settings.format >= 10
         if is_call and self._is_stranger(command):
             return replies.NOT_A_MEMBER
-        if is_call and (_find(channel, command.seq) is None or _is_hidden(channel, command.seq, uid)):
+        if is_call and (_find(channel, command.seq) is None or command.seq <= self.unseen_upto(channel, uid)):
             return replies.NOT_FOUND
         if self.settings.format >= 11:
             count = sum(other == uid for each in self.channels.values() for _, other in each.counted_reports)
@@ -89,15 +84,16 @@ class Reports(Calls):
 
     def _on_DismissReports(self, command: commands.DismissReports) -> Reply:
         channel, uid = self.channel(command.channel), command.moderator
-        message, role_reason = _find(channel, command.seq), self.role_reason(channel, uid)
+        home, unseen_upto = self.home(channel), self.unseen_upto(channel, uid)
+        message, role_reason = _find(channel, command.seq), self.role_reason(home, uid)
         for is_refused, reason in (
-            (not channel.has_member(uid), replies.NOT_A_MEMBER),
-            (message and _is_hidden(channel, command.seq, uid), replies.NOT_FOUND),
+            (not home.has_member(uid), replies.NOT_A_MEMBER),
+            (unseen_upto == EVERYTHING or (message and command.seq <= unseen_upto), replies.NOT_FOUND),
             (role_reason != OK, role_reason),
-            (uid in channel.deny, DENIED),
-            ("moderators_see_reports" not in channel.rules, replies.REPORTS_OFF),
+            (uid in home.deny, DENIED),
+            ("moderators_see_reports" not in home.rules, replies.REPORTS_OFF),
             (message is None, replies.NOT_FOUND),
-            (message and message.from_uid in channel.moderators, replies.TARGET_IS_MODERATOR),
+            (message and message.from_uid in home.moderators, replies.TARGET_IS_MODERATOR),
         ):
             if is_refused:
                 return Reply(reason)

@@ -44,9 +44,8 @@ def _check_indexes(state: State, parent: Channel, head: Head) -> None:
     assert logged_replies(state, part, _ALL, len(expected) + 1) == expected
     listed = [each for each in reversed(parent.threads) if each.replies()]
     numbers = {each.id: state.peek_head(channel_part(each.id)).feed_number for each in parent.threads}
-    assert fed_threads(state, part, _ALL) == [(numbers.pop(each.id), _root_id(each)) for each in listed]
-    assert not any(numbers.values()), "an empty thread has no number"
-    assert fed_threads(state, part, range(head.feed_number + 1, _ALL.stop)) == []
+    assert fed_threads(state, part, _ALL) == [(numbers[each.id], _root_id(each)) for each in listed]
+    assert head.feed_number == max(numbers.values(), default=0)
 
 
 def _check_catch_up(state: State, model: Model, parent: Channel, uid: str) -> None:

@@ -10,10 +10,11 @@ from msgspec.structs import replace
 from tests.channel.model_state import PERSON, stored_pair_id
 from tests.channel.steps import (
     CHANNELS,
+    FILE_IDS,
     MENTIONS,
     NUMBERS,
     UIDS,
-    random_attachments,
+    naming,
     random_check,
     random_rules,
 )
@@ -73,7 +74,11 @@ class ThreadSteps:
 
     def _reply(self, thread: ChannelId, uid: str) -> None:
         random = self._random
-        payload = random.choice((b"hi", b"ho", random.choice(MENTIONS), random_attachments(random)))
+        file_id = random.choice(FILE_IDS)
+        payload = random.choice((b"hi", b"ho", random.choice(MENTIONS), random.choice(MENTIONS), naming(file_id)))
+        if payload == naming(file_id) and file_id not in self._model.files:
+            reserve = commands.ReserveFile(file_id, self._parent.id, uid, 7, "")
+            self._do(reserve, commands.BeginUpload(file_id), commands.FinishUpload(file_id))
         flags, is_trusted = int(random.random() < 0.1), random.random() < 0.3
         reply = commands.SendMessage(thread, False, uid, payload, random.choice(NUMBERS), flags, trusted=is_trusted)
         if self._model.settings.format < 16:
@@ -99,8 +104,11 @@ class ThreadSteps:
             commands.EraseMessages(thread, False, author, [seq]),
             commands.TrimMessages(thread, False, seq),
             commands.PostEvent(thread, "n1", "main", "d", "stream.delta", 2, thread.id, uid, text="x", is_checked=True),
+            commands.ReportMessage(thread, seq, uid, content=commands.ReportedContent(b"copy"), check=check),
+            commands.ReportMessage(thread, seq, on=False),
+            commands.DismissReports(thread, seq, uid),
         )
-        self._do(*random.choices(choices, (4, 3, 2, 4, 1, 2, 1)))
+        self._do(*random.choices(choices, (4, 3, 2, 4, 1, 2, 1, 2, 1, 1)))
 
     def _change_chat(self, thread: ChannelId, uid: str) -> None:
         random, where = self._random, self._parent.id
