@@ -13,6 +13,7 @@ from wukong.api.use_cases import UseCases
 from wukong.api.user_calls.calls import UserCallBody
 from wukong.channel.commands import TrimMessages
 from wukong.channel.schema.ids import ChannelId
+from wukong.client import AdminClient
 from wukong.search.feed import IndexFeed
 from wukong.util.tasks import cancel_and_wait
 
@@ -75,6 +76,9 @@ async def test_searches_find_replies_and_name_their_chat(env, api):
         [hit] = (await api.post("/plugins/wk.plugin.search/usersearch", request))["messages"]
         assert hit.items() >= (in_chat | {"channel_id": "a"}).items()
     assert (await api.get(f"/message/search?text=pair&uid=c&{urlencode(stored)}"))["messages"] == []
+    async with AdminClient(api.url(""), token=api.own_token) as admin:
+        [found] = (await admin.search("pair", uid="b")).messages
+    assert (str(found.thread_root_message_id), found.thread_seq) == (in_pair["thread_root_message_id"], 1)
 
 
 async def test_each_hit_is_checked_by_the_users_view_of_its_thread(env, api):
