@@ -23,13 +23,14 @@ from wukong.constants import GROUP
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1_200)]
 GROUPS = [f"group{number}" for number in range(8)]
 PROGRAMS_PER_LANGUAGE = 3
+REPLIES = "-replies"
+"""Ends the name of the row that has the replies in all threads of a group."""
 
 
-async def repeat(request: Callable[[], Awaitable[Any]]) -> None:
+async def repeat[T](request: Callable[[], Awaitable[T]]) -> T:
     while True:
         with suppress(ApiUnavailable):
-            await request()
-            return
+            return await request()
         await asyncio.sleep(0.05)
 
 
@@ -45,6 +46,7 @@ class Site:
         }
         self.members: defaultdict[str, set[str]] = defaultdict(set)
         self.expected: dict[str, defaultdict[str, list[str]]] = {uid: defaultdict(list) for uid in self.programs}
+        self.root_ids: defaultdict[str, list[int]] = defaultdict(list)
         self.message_count = self.delivery_count = 0
 
     async def start(self, uid: str) -> None:
@@ -52,13 +54,16 @@ class Site:
         ports = [node.ws_port if isinstance(program, JsReceiver) else node.tcp_port for node in nodes]
         await program.start(",".join(f"127.0.0.1:{port}" for port in ports), "now")
 
-    async def send(self, group: str) -> None:
+    async def send(self, group: str, root_id: int = 0) -> None:
         self.message_count += 1
-        word = str(self.message_count)
-        payload = text_payload(f"{word} {group}")
-        await repeat(partial(self.admin.send_message, group, GROUP, payload, from_uid="office", client_msg_no=word))
+        word, row = str(self.message_count), group + REPLIES * bool(root_id)
+        options = {"from_uid": "office", "client_msg_no": word, "thread_root_message_id": root_id}
+        sent = await repeat(partial(self.admin.send_message, group, GROUP, text_payload(f"{word} {row}"), **options))
+        if not root_id:
+            self.root_ids[group].append(sent.message_id)
         for uid in self.members[group]:
-            self.expected[uid][group].append(word)
+            if self.is_checked(uid, row):
+                self.expected[uid][row].append(word)
         self.delivery_count += len(self.members[group])
 
     async def change(self, group: str, uid: str) -> None:
@@ -74,6 +79,8 @@ class Site:
             elif choice < 0.2 and uid in self.members[group]:
                 # Another device of the user reads the chat.
                 await repeat(partial(self.admin.clear_unread, uid, group, GROUP))
+            elif choice > 0.7 and self.root_ids[group]:
+                await self.send(group, self.random.choice(self.root_ids[group][-5:]))
             else:
                 await self.send(group)
 
@@ -94,8 +101,15 @@ class Site:
             await asyncio.gather(asyncio.to_thread(victim.start), *map(self.start, resuming))
         await asyncio.to_thread(self.cluster.wait_healthy)
 
+    def is_checked(self, uid: str, row: str) -> bool:
+        """The JavaScript client doesn't catch up on replies."""
+        return isinstance(self.programs[uid], PythonReceiver) or not row.endswith(REPLIES)
+
     def received(self) -> dict[str, Any]:
-        return {uid: program.words for uid, program in self.programs.items()}
+        return {
+            uid: {row: words for row, words in program.words.items() if self.is_checked(uid, row)}
+            for uid, program in self.programs.items()
+        }
 
 
 @pytest.mark.parametrize("seed", seeds([1]))
@@ -119,6 +133,6 @@ async def test_members_who_come_and_go_get_exactly_the_messages_of_their_members
             finally:
                 await asyncio.gather(*(each.stop() for each in site.programs.values()), return_exceptions=True)
     print(f"{site.delivery_count} deliveries of {site.message_count} messages")
-    for uid, program in site.programs.items():
-        for group in GROUPS:
-            assert program.words[group] == site.expected[uid][group], f"{uid} in {group}"
+    for uid, rows in site.received().items():
+        for row in rows.keys() | site.expected[uid].keys():
+            assert rows.get(row) == site.expected[uid][row], f"{uid} in {row}"
