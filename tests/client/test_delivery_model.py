@@ -343,6 +343,18 @@ class Site:
         await user.resume()
         await user.stop()
 
+    async def interrupt_replies(self, user, chat):
+        """Replies are pushed while the program fetches missed ones, and it stops before it has taken them all."""
+        chat = self.random.choice([each for each in self.members if self.roots[each]] or [chat])
+        await self.add(user, chat)
+        await self.random.choice([self.stop, self.drop_connection])(user, chat)
+        await self.send_replies(user, chat)
+        await user.resume()
+        user.is_reading.clear()
+        for _ in range(2):
+            await self.send_replies(user, chat, 2)
+        await user.stop()
+
     async def take_step(self, steps):
         step, user, chat = map(self.random.choice, (steps, self.users, list(self.members)))
         print(step.__name__, user, chat)
@@ -361,7 +373,7 @@ class Site:
                 await self.send_commands(user, None)
             await self.start(user)
         steps += [self.resume, self.check, self.drop_connection] * 2
-        steps += [self.reply, self.reply_in_thread, self.pause_reading, self.stop, self.restart]
+        steps += [self.reply, self.reply_in_thread, self.pause_reading, self.stop, self.restart, self.interrupt_replies]
         for number in range(STEPS_COUNT):
             if number in incidents:
                 print(incidents[number].__name__)

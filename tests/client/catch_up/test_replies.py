@@ -121,6 +121,29 @@ async def test_many_threads_need_one_position_and_a_call_only_after_new_replies(
     assert len(scene.client.positions) == 2
 
 
+async def test_a_reply_that_is_pushed_before_the_list_arrives_waits_for_missed_ones(scene):
+    root_id, ben = await scene.write("root"), await scene.connect()
+    async with scene.offline():
+        await answer(scene, root_id, "missed")
+        scene.link.passes_calls.clear()
+    await ben.wait_for(State.CONNECTED)
+    await answer(scene, root_id, "pushed")
+    scene.link.passes_calls.set()
+    assert await scene.texts(2) == ["missed", "pushed"]
+
+
+async def test_a_chat_whose_position_was_evicted_repeats_no_replies(scene, monkeypatch):
+    monkeypatch.setattr("wukong.client.client.LIST_LIMIT_COUNT", 0)
+    ben = await scene.connect(limits=ClientLimits(channels_count=2))
+    for group in (scene.group, await scene.new_group("root"), await scene.new_group("root")):
+        await answer(scene, await scene.write("root", to=group), "reply", to=group)
+        while (await scene.take(1))[0].text != "reply":
+            pass
+    assert sum(kind == ChannelType.THREAD for _, kind in ben.positions) == 2
+    await scene.connect(**await stop(scene))
+    assert await scene.texts(0) == []
+
+
 async def test_a_new_program_can_start_with_the_unread_replies_of_followed_threads(scene):
     followed, other = await scene.write("root"), await scene.write("root")
     await scene.admin.send_message(scene.group, GROUP, "own", from_uid=scene.ben, thread_root_message_id=followed)
