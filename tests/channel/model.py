@@ -303,8 +303,9 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
             text = self.message_streams.get((channel_id, stream_no), MessageStream()).lanes.get("main", Lane()).text
             payload = json.dumps({"type": 1, "content": text}, ensure_ascii=False, separators=(",", ":"))
             self._end_question(bot, number, payload.encode(), is_silent=True)
+            shown = channel_id.id if channel_id.type == 13 and self.settings.format < 16 else shown_id(channel_id, bot)
             for lane, name, kind in (("main", "stream.cancel", 6), ("__finish__", "stream.finish", 7)):
-                event = (stream_no, lane, f"stop.{number}.{lane}", name, kind, shown_id(channel_id, bot), bot)
+                event = (stream_no, lane, f"stop.{number}.{lane}", name, kind, shown, bot)
                 self._on_PostEvent(commands.PostEvent(channel_id, *event, occurred_at=self.now_ms))
         self._effects.append(("stopped", channel_id, bot, number))
         self._on_ShowAnswerState(commands.ShowAnswerState(channel_id, bot, number, command.asker, 0))

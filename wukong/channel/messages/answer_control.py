@@ -13,6 +13,7 @@ from wukong.channel.commands import (
     ShowAnswerState,
     StopAnswer,
 )
+from wukong.channel.homes import thread_in
 from wukong.channel.integrations.bot_queue import Question, find_question
 from wukong.channel.messages.bot_answers import (
     answer_bound,
@@ -32,6 +33,7 @@ from wukong.channel.schema.effects import AnswerStateShown, QuestionStopped
 from wukong.channel.schema.ids import ChannelId, shown_id
 from wukong.channel.schema.replies import DONE, NOT_FOUND, Reply
 from wukong.channel.state import State
+from wukong.constants import THREAD
 from wukong.limits import MAX_PAYLOAD_BYTES
 
 _NO_QUESTION = msgspec.structs.replace(DONE, duplicate=True)
@@ -105,15 +107,17 @@ def _final_events(state: State, answer: AnswerQuestion, question: Question) -> l
     """The events that end the stream of a stopped answer, if it has one."""
     if answer.payload is None:
         return []
+    channel = question.channel
+    is_plain = channel.type == THREAD and thread_in(state, channel) is None
     return [
         PostEvent(
-            question.channel,
+            channel,
             answer.client_msg_no,
             lane,
             f"stop.{question.id}.{lane}",
             EVENT_TYPES[kind],
             kind,
-            shown_id(question.channel, answer.uid),
+            channel.id if is_plain else shown_id(channel, answer.uid),
             answer.uid,
             occurred_at=state.now_ms,
         )
