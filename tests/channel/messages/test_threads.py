@@ -11,6 +11,7 @@ from wukong.channel.messages import pins
 from wukong.channel.messages.views.access import access_of
 from wukong.channel.schema.ids import ChannelId, Thread
 from wukong.channel.schema.replies import TOO_MANY_PINS
+from wukong.limits import FORMER_MEMBER_MS
 
 TEAM = ChannelId(2, "team")
 
@@ -36,6 +37,20 @@ def test_a_reply_may_mention_a_name_that_is_no_valid_text(slot, thread):
     assert [uid for uid in ("bob", "cat") if access_of(slot.state, thread, uid).is_following] == ["cat"]
 
 
+@pytest.mark.parametrize("kind", [1, 2, 12])
+@pytest.mark.parametrize("name", ["a", "a@b", "@", "a@", "a@b@c", " ", "____system"])
+def test_apply_accepts_the_commands_of_a_thread_in_any_chat(kind, name):
+    slot, chat = Slot(webhook_on=True), ChannelId(kind, name)
+    for root_id in (slot.do(SendMessage(chat, False, "", b"root", trusted=True)).message_id, 10**19 - 1):
+        thread = Thread(chat, root_id).channel
+        for uid in ("", "a", "b@c", "____system"):
+            mention = json.dumps({"mention": {"uids": ["", " ", "a", "b@c"], "all": 1}}).encode()
+            sent = [slot.do(SendMessage(thread, False, uid, mention, trusted=each)) for each in (False, True)]
+            slot.do(commands.MarkThread(thread, uid, True, (1 << 63) - 1))
+            slot.do(commands.PinMessage(thread, sent[1].message_seq, sent[1].message_id, uid, True, CHECK_USER))
+            assert (sent[1].reason == 1) == (root_id < 10**19 - 1)
+
+
 def test_a_late_deletion_of_the_chat_keeps_the_replies_that_its_user_has_not_seen(slot, thread):
     seen_id, unseen_id = send(slot, thread), send(slot, thread)
     for reply_id in (seen_id, 0):
@@ -49,6 +64,14 @@ def test_a_member_who_has_deleted_the_chat_cannot_displace_a_moderators_pin(slot
     slot.do(commands.PinMessage(thread, 1, pinned_id := send(slot, thread), "ann", True, CHECK_USER))
     slot.do(UpdateConversation(TEAM, "bob", CONVERSATION_OP_DELETE, upto_reply_id=pinned_id))
     assert slot.do(commands.PinMessage(thread, 2, send(slot, thread), "bob", True, CHECK_USER)).reason == TOO_MANY_PINS
+
+
+def test_a_former_member_finds_a_chat_in_which_only_a_reply_is_recent(slot, thread):
+    slot.now_ms += 2 * FORMER_MEMBER_MS
+    reply_id = send(slot, thread)
+    slot.do(commands.RemoveMembers(TEAM, ["bob"]))
+    assert slot.state.channels_of("bob") == [TEAM]
+    assert access_of(slot.state, TEAM, "bob").last_reply_id == reply_id
 
 
 def test_a_former_member_whom_an_import_adds_again_gets_each_reply_once(slot, thread):
