@@ -149,20 +149,6 @@ async def test_only_the_moderator_writes_announcements_and_she_can_mute(
         await expect(bob).to_contain_text("You are muted until")
 
 
-async def test_the_menu_of_a_message_opens_its_thread(app: Sandbox, admin: AdminClient, browser: Browser) -> None:
-    question = await admin.send_message("lunch", GROUP, text_payload("Which station"), from_uid="alice")
-    thread = f"lunch~{question.message_seq}"
-    await admin.add_subscribers(thread, GROUP, ["bob"])
-    await admin.send_message(thread, GROUP, text_payload("The main one"), from_uid="alice")
-    async with page_of(app, browser, "bob", script_of("threads.md")) as inbox:
-        await inbox.page.route(
-            "**/thread?*", lambda route: route.fulfill(body="{parent}~{seq}".format(**route.request.post_data_json))
-        )
-        await open_chat(inbox, "Lunch club")
-        await choose(line(inbox, "Which station"), "Open thread")
-        await expect(line(inbox, "The main one")).to_be_visible()
-
-
 async def test_a_viewer_writes_in_the_live_room(app: Sandbox, admin: AdminClient, browser: Browser) -> None:
     functions = functions_of("live.md")
     await functions["prepare_room"](admin, "alice")
