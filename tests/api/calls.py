@@ -152,7 +152,7 @@ class Api(HttpClient):
             "msg",
             "status",
             *["code"] * has_code,
-            *["error"] * (path == "/message/send"),
+            *["error"] * (path in ("/message/send", "/channel/thread/summaries")),
         }
         assert not re.search("[一-鿿]", answer.body.get("hint") or answer.body["msg"]), answer
         assert answer.body["status"] == 400

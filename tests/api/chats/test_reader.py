@@ -84,6 +84,8 @@ OTHER_READERS = {
     "user_calls/lists/list_pass.py": "reads only what the user's list has",
     "user_calls/lists/entries.py": "reads only what the user's list has, and their last message in other chats",
     "user_calls/messages/former_members.py": "reads only the times of messages, in a chat that is open",
+    "user_calls/messages/replies.py": "reads the threads of a chat that is open, as far as they exist for the user",
+    "user_calls/threads/summaries.py": "reads through the user's views of the threads of a chat that is open",
 }
 
 

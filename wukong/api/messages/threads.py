@@ -78,6 +78,7 @@ class Threads:
         """Count the replies to messages of a chat. A former member's counts end where they left."""
         actor = actor_of(body, dialect if dialect is V3 else V2_FOR_MEMBERS)
         require(body.login_uid, LOGIN_UID_EMPTY)
+        require(body.channel_id, CHANNEL_ID_MISSING)
         refuse_if(body.channel_type not in TYPES_WITH_THREADS, NO_THREADS_HERE)
         refuse_if(
             not 0 < len(body.root_message_ids) <= ROOTS_LIMIT_COUNT,
