@@ -100,6 +100,7 @@ class Traffic:
         groups = {size: cycle(ids) for size, ids in site.groups.items()}
         online_pairs, offline_pairs = cycle(self._pair_with(site.online)), cycle(self._pair_with(site.offline))
         chat_kinds = cycle([(PERSON, site.peers), (GROUP, site.groups_of)])
+        threaded_groups = cycle(site.groups[20][:2])
         online, offline, clubs = cycle(self._online.values()), cycle(site.offline), cycle(CLUBS)
 
         def use_app(chats: int, action: Callable[[str], Steps[object]]) -> Steps[None]:
@@ -115,7 +116,7 @@ class Traffic:
             return self._wait_for_push(self._send(rng, site.members[group][0], group, GROUP))
 
         def reply() -> Steps[None]:
-            group, roots = next(groups[20]), self._roots
+            group, roots = next(threaded_groups), self._roots
             members = site.members[group]
             # The roots' author follows, and is offline.
             author = next(uid for uid in members if uid not in self._online)

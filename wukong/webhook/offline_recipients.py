@@ -43,7 +43,7 @@ def read_recipients(state: State, record: WebhookRecord, start: str) -> MemberPa
 
 def followers_among(state: State, thread: Thread, reply: Message, uids: list[str]) -> list[str]:
     """The users who follow a thread, except those who have read a reply or have followed only after it."""
-    follows = read_follows(state, channel_part(thread.parent), [(thread.root_id, uid) for uid in uids])
+    follows = read_follows(state, channel_part(thread.parent), [thread.root_id], uids)
     # A user who has seen a bot's answer begin still needs to know that it is complete.
     can_be_read = reply.message_seq > 0 and not is_streamed_answer(reply)
     return [

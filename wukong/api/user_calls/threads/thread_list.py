@@ -67,7 +67,7 @@ async def _candidates(call: Call, reader: ChatThreads, fields: ThreadsFields) ->
             for batch in batched(entries, _HEADS_PER_STEP):
                 root_ids = [root_id for _, root_id in batch]
                 heads = await _read_heads(call, reader, root_ids)
-                follows = read_follows(reader.chat.state, reader.chat.part, [(each, call.uid) for each in root_ids])
+                follows = read_follows(reader.chat.state, reader.chat.part, root_ids, [call.uid])
                 for entry, head, follow in zip(batch, heads, follows, strict=True):
                     if head.reply_id <= after_id:
                         return

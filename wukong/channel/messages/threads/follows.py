@@ -17,6 +17,7 @@ class Follow(msgspec.Struct, frozen=True, array_like=True, gc=False):
     read_seq: int = 0
 
 
+_UNMARKED: Final = Follow(False)
 _decode: Final = msgspec.msgpack.Decoder(Follow).decode
 
 
@@ -42,10 +43,11 @@ def put_follow(state: State, parent_part: bytes, root_id: int, uid: str, follow:
         state.put(follow_key(parent_part, root_id, uid), encode(follow))
 
 
-def read_follows(state: State, parent_part: bytes, pairs: list[tuple[int, str]]) -> list[Follow]:
-    """The mark for each (id of a root, uid). It is off where there is none."""
-    rows = state.get_many([follow_key(parent_part, root_id, uid) for root_id, uid in pairs])
-    return [Follow(False) if row is None else _decode(row) for row in rows]
+def read_follows(state: State, parent_part: bytes, root_ids: list[int], uids: list[str]) -> list[Follow]:
+    """Each user's marks in these threads, in the order of the users. A mark is off where there is none."""
+    ends = [parent_part + seq_part(root_id) for root_id in root_ids]
+    rows = state.get_many([prefix + end for prefix in map(follow_prefix, uids) for end in ends])
+    return [_UNMARKED if row is None else _decode(row) for row in rows]
 
 
 def followed_roots(state: State, parent_part: bytes, uid: str, limit: int) -> list[int] | None:
