@@ -123,7 +123,7 @@ def test_the_demo_starts_without_warnings_only_while_it_is_published_on_loopback
 
 
 def test_the_samples_allow_the_channel_types_of_a_first_configuration() -> None:
-    wanted = [str(int(each)) for each in ChannelType if each not in OPEN_CHANNEL_TYPES]
+    wanted = [str(int(each)) for each in ChannelType if each not in (*OPEN_CHANNEL_TYPES, ChannelType.THREAD)]
     for name in ("deploy/demo.yml", "deploy/kubernetes.yaml"):
         (listed,) = re.findall(r"WK_WUKONG_CLIENTCHANNELTYPES\D+([\d ]+)", (ROOT / name).read_text())
         assert listed.split() == wanted

@@ -42,6 +42,7 @@ NOT_READ = {
         ),
     ),
     "no message's text, and tests/simulation/files judges them": ("/file/",),
+    "the story has no threads": ("/channel/thread/summaries",),
     "the demo's port": ("/chatdemo",),
     "static files": ("/docs", "/$", "/web/?$", "/web/static/"),
     "answered by plugins": ("/plugins/{plugin}",),
