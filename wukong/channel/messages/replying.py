@@ -27,7 +27,7 @@ def reach_of(state: State, thread: Thread, parent: Head, root_seq: int) -> Threa
 def admit_reply(
     state: State, command: SendMessage, thread: Thread, parent: Head | None, root_seq: int, *, was_member: bool
 ) -> ThreadReach | None:
-    """Who gets a reply. None if there is no such thread for its sender, or no thread can have such a message.
+    """The reach of a reply. None if there is no such thread for its sender, or no thread can have such a message.
 
     was_member: the reply is a bot's answer, and the thread existed for the bot when it got the question."""
     if parent is None or not root_seq or command.is_cmd or command.recipients is not None:

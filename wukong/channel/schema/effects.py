@@ -96,7 +96,7 @@ def decode_messages(rows: list[bytes]) -> Iterator[Message]:
 
 
 class ThreadReach(msgspec.Struct, frozen=True, gc=False):
-    """Who gets the replies of a thread: the members of its parent, unless the root does not exist for them."""
+    """The recipients of a thread's replies: the members of its parent, unless the root does not exist for them."""
 
     parent: ChannelId
     joined_before_seq: int = 0

@@ -89,7 +89,7 @@ def visibility_of(
 
 
 def visibility_in_thread(parent: Visibility, root_seq: int, head: Head | None) -> Visibility:
-    """What a user sees of a thread, which exists for them if its root does. head: the thread's."""
+    """A user's visibility in a thread, which exists for them if its root does. head: the thread's."""
     first_seq = seq_before_replies(head) + 1 if root_seq >= parent.first_seq else HIDDEN_SEQ
     return Visibility(parent.is_member, first_seq, parent.left_ms)
 
