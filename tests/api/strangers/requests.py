@@ -21,7 +21,13 @@ OPERATIONS = {re.sub(":.*?}", "}", f"{each.method} {each.path}"): each for each 
 def user_calls(site: Site, own: Circle) -> Requests:
     lunch, private = own.lunch, {"channel_id": "alice", "channel_type": 1}
     message, carols_message = ({**lunch, "message_id": each} for each in own.message_ids[5:7])
+    thread = {**lunch, "thread_root_message_id": own.message_ids[0]}
     for uid, name, body in [
+        ("bob", "follow", thread),
+        ("bob", "threads", {**lunch, "following": True}),
+        ("bob", "replies", {**lunch, "after": "0"}),
+        ("bob", "history", thread),
+        ("bob", "unfollow", thread),
         ("bob", "sync", {"have": ""}),
         ("bob", "sync", {"unread": "only"}),
         ("bob", "sync", lunch),
@@ -133,6 +139,7 @@ def _changed_fields(own: Circle) -> dict[str, dict[str, Any]]:
         "GET /user/devices": {"uid": "bob"},
         "GET /user/restricted": lunch,
         "POST /channel/messageupdates": {"update_cursor": own.updates_cursor},
+        "POST /channel/thread/summaries": {"root_message_ids": own.message_ids[:1]},
         "POST /file/delete": file,
         "POST /import/commands": lunch,
         "POST /import/tokens": {"tokens": [{"uid": "dave", "token_hash": "00" * 32}]},

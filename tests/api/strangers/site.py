@@ -161,6 +161,8 @@ class Circle:
         await site.call(bob, "block", uid=troll)
         await site.call(self.carol, "set_chat", **self.lunch, muted=True)
         await site.call(bob, "upload", **self.lunch, name="unsent.txt", size=1)
+        reply = {"from_uid": self.carol, "payload": payload("yes"), "thread_root_message_id": self.message_ids[0]}
+        await post("/message/send", self.lunch | reply)
         await post("/message/report", {**self.lunch, "message_seq": 3, "uid": self.carol})
         await post("/message/sync", {"uid": bob})
         await post("/user/ban", {"uid": troll})
