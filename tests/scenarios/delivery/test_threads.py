@@ -1,9 +1,11 @@
 """Replies over real connections: who is pushed them, their hints and their streams, and under which id."""
 
+import pytest
+
 from tests.scenarios.conftest import Clients
 from tests.scenarios.features.test_edits import edit
 from tests.scenarios.hints import data_of, switch_hints
-from tests.support.http import Api
+from tests.support.http import Api, ApiError
 from tests.support.wire import GROUP, PERSON, SUCCESS, Client, Kind, fence, unique
 from wukong.channel.schema.ids import ChannelId, Thread
 from wukong.constants import NO_PERSIST, RED_DOT, SYNC_ONCE, THREAD
@@ -97,3 +99,12 @@ async def test_a_member_who_has_joined_after_a_hidden_root_gets_nothing_of_its_t
     seen = [[old, new], [new], [new], []]
     assert [[name for name, _ in replies(each)] for each in everybody] == seen
     assert [events(each) for each in everybody] == [names * 2 for names in seen]
+
+
+async def test_a_reply_is_refused_if_the_stored_id_of_its_thread_would_be_too_long(api: Api, clients: Clients) -> None:
+    alice, bob = unique("a" * 26_000), unique("bob")
+    sender = await clients.connect(alice)
+    thread = thread_id(bob, PERSON, (await sender.send(bob, b"root", kind=PERSON)).message_id)
+    assert await reply(sender, thread) == ReasonCode.CHANNEL_ID_ERROR
+    with pytest.raises(ApiError, match="an id is too long"):
+        await api.send(alice, thread, b"hi", kind=THREAD)
