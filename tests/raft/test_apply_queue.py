@@ -116,10 +116,10 @@ async def test_nothing_is_proposed_while_too_many_bytes_wait_for_their_rows(tmp_
     config = RaftConfig(apply_queue_bytes=1_000)
     async with running(tmp_path, config=config, load_rows=(loads := Loads())) as (runtime, machine):
         machine.offer(0, large := b"cold" + bytes(1_000))
-        await until(lambda: loads)
+        # The rows are read from the append on, but the entry counts only once it is committed.
+        await until(lambda: runtime.backlog_bytes() > 1_000)
         later = asyncio.ensure_future(machine.put(1, b"later"))
         await run_pending()
-        assert runtime.backlog_bytes() > 1_000
         assert machine.waiting == {1: [b"later"]}
         loads[large].set_result(None)
         await later
