@@ -124,6 +124,12 @@ def new_entries(state: State) -> Iterator[list[Command]]:
         commands.SendMessage(first, False, "dan", b"under a hidden root"),
         commands.SendMessage(first, False, "bob", b"not for dan"),
     ]
+    [edited] = messages_between(state, channel_part(first), is_cmd=False, first=2, last=2, limit=1)
+    yield [
+        commands.EditMessage(first, 2, edited.message_id, 0, "e1", bytes(8), b"edited"),
+        commands.EraseMessages(second, False, "bob", [1]),
+        commands.EditMessage(first, 2, edited.message_id, 1, "e2", bytes(8), b"edited again"),
+    ]
     yield [commands.TrimMessages(second, False, 1), commands.ForgetUser("ann")]
 
 

@@ -36,6 +36,10 @@ async def set_member(api, uid, *, is_member):
     await api.post(f"/channel/subscriber_{'add' if is_member else 'remove'}", GROUP | {"subscribers": [uid]})
 
 
+async def entries(api, **fields):
+    return (await User(api).call("sync", unlisted=True, **fields))["chats"]
+
+
 async def fetch_replies(api, uid="b", chat=GROUP, after="0", **fields):
     """The replies that a client gets when it catches up."""
     found = []

@@ -1,7 +1,7 @@
 """A user fetches exactly the replies of their memberships, with one position per chat."""
 
 from tests.api.calls import GROUP, create_group, history
-from tests.api.threads.calls import as_channel, fetch_replies, list_threads, new_root, reply, set_member, texts
+from tests.api.threads.calls import as_channel, entries, fetch_replies, list_threads, new_root, reply, set_member, texts
 from tests.api.user_calls.users import User, code_of
 from wukong.channel.commands import TrimMessages
 from wukong.channel.schema.ids import ChannelId
@@ -15,10 +15,6 @@ async def play(api, threads, steps):
             await set_member(api, "b", is_member=step == "+")
         else:
             await reply(api, threads[count % len(threads)], step)
-
-
-async def entries(api, **fields):
-    return (await User(api).call("sync", unlisted=True, **fields))["chats"]
 
 
 async def test_replies_come_in_order_across_threads_and_without_absences(api):
@@ -99,3 +95,33 @@ async def test_retention_takes_replies_out_of_both_indexes(api):
     assert [each["reply_count"] for each in await list_threads(api)] == [1]
     await reply(api, threads[0], "e")
     assert [each["last_reply_seq"] for each in await list_threads(api)] == [3, 2]
+
+
+async def test_a_list_that_leaves_chats_out_leads_to_those_with_new_replies(api):
+    user, threads = User(api), {}
+    for name in "wxyz":
+        await create_group(api, "a", "b", channel_id=name)
+        api.stack.clock.ms += HOUR_MS
+        threads[name] = await new_root(api, GROUP | {"channel_id": name})
+    ids = []
+    for name in "xwz":
+        api.stack.clock.ms += HOUR_MS
+        ids.append((await reply(api, threads[name]))["message_idstr"])
+    x, w, z = ids
+    await user.call("read", **GROUP | {"channel_id": "x"})
+    tags = {each["channel_id"]: each["tag"] for each in await entries(api)}
+    for fields, names, beyond in (
+        ({}, "zyxw", None),
+        ({"limit": 1}, "z", w),
+        ({"limit": 0, "unread": "all"}, "zyw", x),
+        ({"unread": "only"}, "zyw", x),
+        ({"replied_after": "0"}, "zxw", None),
+        ({"replied_after": x}, "zw", None),
+        ({"replied_after": x, "have": tags["z"]}, "w", None),
+        ({"replied_after": x, "limit": 1}, "z", w),
+        ({"replied_after": z, "limit": 0}, "", None),
+    ):
+        page = await user.call("sync", **fields)
+        assert ("".join(each["channel_id"] for each in page["chats"]), page.get("replies_beyond")) == (names, beyond)
+    page = await user.call("sync", replied_after=x, have=tags["y"], rest=True, page_bytes=1)
+    assert (len(page["chats"]), len(page["rest"]), page["gone"], page["displaced"]) == (1, 1, [tags["y"]], [tags["y"]])

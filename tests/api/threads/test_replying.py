@@ -44,7 +44,7 @@ async def test_replies_count_from_1_and_leave_their_chat_as_it_is(api):
     assert texts((await history(api, **as_channel(thread)))["messages"]) == ["one", "two"]
     assert seqs((await history(api))["messages"]) == [1]
     [after] = (await User(api).call("sync", have=before["tag"]))["chats"]
-    assert after == before | {"tag": after["tag"], "last_reply_id": last["message_idstr"]}
+    assert after == before | {"tag": after["tag"], "last_reply_id": last["message_idstr"], "reply_changes": 0}
 
 
 async def test_calls_and_their_results_name_the_chat(api):

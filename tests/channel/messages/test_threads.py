@@ -9,6 +9,7 @@ from wukong.channel import commands
 from wukong.channel.commands import CHECK_USER, CONVERSATION_OP_DELETE, PutChannel, SendMessage, UpdateConversation
 from wukong.channel.messages import pins
 from wukong.channel.messages.views.access import access_of
+from wukong.channel.schema.effects import ChatChanged, FanOut, MessageChanged
 from wukong.channel.schema.ids import ChannelId, Thread
 from wukong.channel.schema.replies import TOO_MANY_PINS
 from wukong.limits import FORMER_MEMBER_MS
@@ -79,3 +80,17 @@ def test_a_former_member_whom_an_import_adds_again_gets_each_reply_once(slot, th
     slot.do(commands.RemoveAllMembers(TEAM))
     slot.do(commands.ImportMembers(TEAM, ["bob"]))
     assert sum(first_id in ids for ids in access_of(slot.state, TEAM, "bob").reply_ids) == 1
+
+
+def test_new_followers_other_than_the_sender_get_a_hint_after_the_push_or_the_edit(slot, thread):
+    def hints():
+        return [(each.channel, each.uids) if isinstance(each, ChatChanged) else type(each) for each in slot.effects()]
+
+    slot.effects()
+    reply_id = slot.do(SendMessage(thread, False, "bob", b"hi")).message_id
+    assert hints() == [FanOut, (TEAM, ["ann"])]
+    mention = json.dumps({"mention": {"uids": ["ann", "cat"]}}).encode()
+    slot.do(commands.EditMessage(thread, 1, reply_id, 0, "edit", bytes(8), mention))
+    assert hints() == [MessageChanged, (TEAM, ["cat"])]
+    send(slot, thread, mention)
+    assert hints() == [FanOut]

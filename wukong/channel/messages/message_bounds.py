@@ -13,13 +13,14 @@ from wukong.channel.schema.ids import ChannelId
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.state import State
 from wukong.constants import THREAD
+from wukong.limits import MAX_STRING_BYTES
 
 # Rows for each message in a list: the message, its indexes, and its change with the feed and the webhook.
 _MESSAGE_ROWS: Final = 10
 # More for one that is deleted: its tombstone, and the end of its pin.
 _DELETION_ROWS: Final = 4
 # More for a reply: the indexes and the head of its chat.
-_REPLY_ROWS: Final = 3
+_REPLY_ROWS: Final = 6
 
 
 def mention_index(state: State, channel: ChannelId, payload: bytes) -> Bound:
@@ -32,10 +33,21 @@ def payload_index(state: State, channel: ChannelId, payload: bytes) -> Bound:
     return mention_index(state, channel, payload) + binding_bound(channel, payload)
 
 
+def new_followers(state: State, channel: ChannelId, payload: bytes) -> Bound:
+    """A mark and a row for each new follower: the sender, the root's author, and those who are mentioned."""
+    if channel.type != THREAD:
+        return NOTHING
+    count = 2 + mention_index(state, channel, payload).rows
+    return (bounds.rows(count, bounds.size_of(channel.id)) + bounds.content(MAX_STRING_BYTES + len(payload))) * 2
+
+
+def _message_rows(channel: ChannelId) -> int:
+    return _MESSAGE_ROWS + (_REPLY_ROWS if channel.type == THREAD else 0)
+
+
 def message_insertion(channel: ChannelId, message: Message) -> Bound:
     """Importing a message."""
-    rows = _MESSAGE_ROWS + (_REPLY_ROWS if channel.type == THREAD else 0)
-    return bounds.rows(rows, bounds.size_of(channel.id, message.from_uid, message.client_msg_no))
+    return bounds.rows(_message_rows(channel), bounds.size_of(channel.id, message.from_uid, message.client_msg_no))
 
 
 def message_restoration(state: State, channel: ChannelId, message: Message) -> Bound:
@@ -55,8 +67,8 @@ def message_removal(state: State, channel: ChannelId, message: Message) -> Bound
     part, number = channel_part(channel), message.client_msg_no
     keys = mentions.indexed_keys(state, part, message)
     search = Bound(mentions.indexing_cost(state, message.payload) // 4)
-    bound = bounds.rows(_MESSAGE_ROWS + _DELETION_ROWS, bounds.size_of(channel.id, message.from_uid, number)) + search
-    bound += binding_bound(channel, message.payload)
+    bound = bounds.rows(_message_rows(channel) + _DELETION_ROWS, bounds.size_of(channel.id, message.from_uid, number))
+    bound += search + binding_bound(channel, message.payload)
     if keys:
         bound += Bound(len(keys), sum(map(len, keys)))
     if message.recipients:

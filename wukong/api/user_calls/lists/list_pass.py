@@ -28,6 +28,8 @@ class Selection(NamedTuple):
     """`only`: no chats that are read. `all`: also the unread chats after the limit."""
     has_totals: bool
     """The pass adds up the unread messages."""
+    replied_after: int | None
+    """Only the chats whose last reply has a higher id."""
 
 
 class Listed(msgspec.Struct, gc=False):
@@ -43,6 +45,8 @@ class Listed(msgspec.Struct, gc=False):
     """What it adds to the total of unread messages."""
     known_tag: bytes | None
     """The client's tag, if its entry is up to date."""
+    last_reply_id: int = 0
+    """Only with a selection."""
 
 
 class ListPass:
@@ -62,6 +66,8 @@ class ListPass:
         """The tags that are up to date, but whose chats the selection leaves out."""
         self.beyond_count = 0
         """The chats that the limit leaves out."""
+        self.reply_id_beyond = 0
+        """The last reply in the chats that the limit leaves out, or that are left out because they are read."""
         self.has_totals = selection is not None and selection.has_totals
         self.unread_count = self.unread_beyond_count = 0
         """The unread messages of all chats that are not muted, and of those that the limit leaves out."""
@@ -120,10 +126,21 @@ class ListPass:
             is_unread = is_unread or unread_count > 0
             badge_count = 0 if row.is_muted else unread_count
             self.unread_count += badge_count
-        if selection is None or selection.unread != "only" or is_unread:
+        reply_id = view.last_reply_id if head.reply_id and selection is not None else 0
+        if selection is not None and selection.replied_after is not None and reply_id <= selection.replied_after:
+            self._leave_out(known_tag, 0)
+        elif selection is not None and selection.unread == "only" and not is_unread:
+            self._leave_out(known_tag, reply_id)
+        else:
             order = (b"0" if row.is_pinned else b"1") + _by_time(view.activity_s, view)
-            self._listed.append(Listed(order, chat, view.channel, last_seq, is_unread, badge_count, known_tag))
-        elif known_tag is not None:
+            self._listed.append(
+                Listed(order, chat, view.channel, last_seq, is_unread, badge_count, known_tag, reply_id)
+            )
+
+    def _leave_out(self, known_tag: bytes | None, reply_id: int) -> None:
+        if reply_id:
+            self.reply_id_beyond = max(self.reply_id_beyond, reply_id)
+        if known_tag is not None:
             self.displaced_tags.append(known_tag)
 
     def _examine_unlisted(self, chat: Chat, view: Access) -> None:
@@ -146,8 +163,7 @@ class ListPass:
                 continue
             self.beyond_count += 1
             self.unread_beyond_count += each.badge_count
-            if each.known_tag is not None:
-                self.displaced_tags.append(each.known_tag)
+            self._leave_out(each.known_tag, each.last_reply_id)
 
 
 def _by_time(timestamp: int, view: Access) -> bytes:

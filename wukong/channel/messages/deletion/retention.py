@@ -90,8 +90,7 @@ def _trim_bound(state: State, c: TrimMessages) -> Bound:
     part = channel_part(c.channel)
     messages = messages_between(state, part, is_cmd=c.is_cmd, first=1, last=c.upto, limit=MESSAGES_PER_COMMAND)
     copies = copies_bound(state, part, messages[0].message_seq, messages[-1].message_seq) if messages else NOTHING
-    indexes = NOTHING if thread_of(c.channel) is None else bounds.rows(len(messages), bounds.size_of(c.channel.id))
-    return bounds.total(message_removal(state, c.channel, message) for message in messages) + copies + indexes
+    return bounds.total(message_removal(state, c.channel, message) for message in messages) + copies
 
 
 def _trim_subjects(state: State, c: TrimMessages) -> list[Subject]:
