@@ -39,7 +39,6 @@ from tests.channel.model_state import (
     _size,
     digest_of,
 )
-from tests.channel.model_threads import Threads
 from wukong import limits
 from wukong.channel import commands
 from wukong.channel.integrations import bot_queue
@@ -57,7 +56,7 @@ def _is_erased(message: Message) -> bool:
     return bool(message.flags & ERASED) and not message.revoker
 
 
-class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
+class Model(Rooms, Blocks, Changes, Roles, Reports, Files):
     """Model of one slot."""
 
     # -- the log --
@@ -267,6 +266,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
             return
         if payload is not None:
             replaced_digest = digest_of(partial.message.payload)
+            self.note_new_mentions(self.channel(channel_id), partial.message, payload)
             partial.message = msgspec.structs.replace(partial.message, payload=payload)
             self.note_new_payload(self.channel(channel_id), partial, partial.message.from_uid)
             self._effects.append(("completed", channel_id, partial.message))
@@ -454,6 +454,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
             channel.retired[is_cmd] = message.message_seq
             if not is_cmd:
                 channel.pins.pop(message.message_seq, None)
+                channel.note_reply_change(message, self.now_ms)
                 self.delete_copies(channel, message.message_seq)
                 channel.chat[message.message_seq - 1].reactions.clear()
                 if message.revoker and self.settings.format >= 8:
@@ -544,6 +545,7 @@ class Model(Rooms, Blocks, Changes, Roles, Reports, Files, Threads):
                     self._effects.append(("extra", channel.id, "reaction", stored.message))
             elif self.settings.format >= 8:
                 self._add_to_feed(channel, stored, message, Change())
+                channel.note_reply_change(message, self.now_ms)
                 self._effects.append(("restored", channel.id, stored.message))
             if message.client_msg_no and (not named or named[-1].message_seq < seq):
                 channel.unfindable.discard((False, seq))

@@ -2,8 +2,8 @@
 
 import msgspec
 
-from tests.channel.model_calls import Calls
 from tests.channel.model_state import ERASED, OK, Channel, Stored, as_sent
+from tests.channel.model_threads import Threads
 from wukong.channel import commands
 from wukong.channel.messages import pins, reactions
 from wukong.channel.schema.effects import Change, ChangedMessage, Message
@@ -19,7 +19,7 @@ def _is_disbanded(channel: Channel) -> bool:
     return info is not None and info.disband
 
 
-class Changes(Calls):
+class Changes(Threads):
     """The part of the model that changes stored messages."""
 
     def _change(self, channel: Channel, stored: Stored, content: Message, version: int, revoker: str = "") -> Reply:
@@ -27,6 +27,7 @@ class Changes(Calls):
         if content.flags & ERASED:
             channel.pins.pop(content.message_seq, None)
         self.note_new_payload(channel, stored, content.from_uid)
+        channel.note_reply_change(content, self.now_ms)
         self._add_to_feed(channel, stored, content, Change(0, version + 1, self.now_ms, revoker))
         return Reply(OK, content.message_id, content.message_seq, self.now_ms, level=version + 1)
 
@@ -68,6 +69,7 @@ class Changes(Calls):
             return Reply(90)
         content = msgspec.structs.replace(message, payload=command.payload)
         reply = self._change(channel, stored, content, message.version)
+        self.note_new_mentions(channel, message, command.payload)
         until_ms = self.now_ms + self.settings.idempotency_retention_ms
         stored.requests[command.request_id] = until_ms, command.digest, reply
         self.add_change_event(channel.id, "edit", "", command.seq, command.message_id)

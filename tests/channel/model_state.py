@@ -208,6 +208,9 @@ class Channel:
     threads: list[Channel] = field(default_factory=list, repr=False, compare=False)
     # uid -> how often their marks in the threads have changed.
     thread_marks: Counter[str] = field(default_factory=Counter)
+    reply_change_count: int = 0
+    # The id of each changed reply -> the number and the time of its last change.
+    reply_changes: dict[int, tuple[int, int]] = field(default_factory=dict)
     # Of a thread, from its first reply on. foreign_seq: the last message that an older format has stored there.
     parent: Channel | None = field(default=None, repr=False, compare=False)
     root_seq: int = 0
@@ -218,6 +221,12 @@ class Channel:
     def replies(self) -> list[Stored]:
         """The replies that a thread still has."""
         return [each for each in self.kept(False) if self.parent and each.message.message_seq > self.foreign_seq]
+
+    def note_reply_change(self, message: Message, now_ms: int) -> None:
+        """Count the change or the deletion of a message, if it is a reply."""
+        if self.parent is not None and message.message_seq > self.foreign_seq:
+            self.parent.reply_change_count += 1
+            self.parent.reply_changes[message.message_id] = self.parent.reply_change_count, now_ms
 
     def last_reply_id(self) -> int:
         """The id of the newest reply that a thread, or any thread of a chat, has had."""

@@ -36,10 +36,20 @@ class Threads(Calls):
             if author not in thread.follows and thread.root_seq > parent.forgotten_after.get(author, 0):
                 uids.append(author)
         parent.threads = [*(each for each in parent.threads if each is not thread), thread]
+        self._add_followers(thread, uids, len(thread.chat))
+
+    def note_new_mentions(self, channel: Channel, old: Message, payload: bytes) -> None:
+        """Those whom only the new payload of a reply mentions begin to follow, and have not read it."""
+        if channel.parent is not None and old.message_seq > channel.foreign_seq:
+            earlier = old.from_uid, *mention_in(old.payload).get("uids", ())
+            uids = [uid for uid in mention_in(payload).get("uids", ()) if uid not in earlier]
+            self._add_followers(channel, uids, old.message_seq - 1)
+
+    def _add_followers(self, thread: Channel, uids: list[str], read: int) -> None:
         for uid in uids:
             is_following = thread.follows.get(uid, (False, 0))[0]
-            if not is_following and parent.has_member(uid) and self.unseen_upto(thread, uid) != EVERYTHING:
-                self._mark(thread, uid, True, len(thread.chat))
+            if not is_following and self.home(thread).has_member(uid) and self.unseen_upto(thread, uid) != EVERYTHING:
+                self._mark(thread, uid, True, read)
 
     def _on_MarkThread(self, command: commands.MarkThread) -> Reply:
         thread, uid = self.channel(command.channel), command.uid

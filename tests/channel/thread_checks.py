@@ -5,6 +5,7 @@ from tests.channel.model_state import ERASED, EVERYTHING, Channel, ConversationS
 from tests.channel.steps import SYSTEM, UIDS
 from wukong.channel.messages.threads.feeds import fed_threads, logged_replies
 from wukong.channel.messages.threads.follows import Follow, follow_key, read_follow
+from wukong.channel.messages.threads.reply_changes import changed_replies
 from wukong.channel.messages.views.access import Action, access_of
 from wukong.channel.messages.views.visibility import visibility_of
 from wukong.channel.schema import row_keys
@@ -22,8 +23,8 @@ _ALL = range(1 << 63)
 def check_threads(state: State, model: Model, channel: Channel) -> None:
     """Compare what a channel has as a thread, or as the parent of threads."""
     head = state.peek_head(channel_part(channel.id)) or Head()
-    expected = channel.last_reply_id(), channel.root_seq, channel.foreign_seq
-    assert (head.reply_id, head.root_seq, head.foreign_seq) == expected, channel.id
+    expected = channel.last_reply_id(), channel.root_seq, channel.foreign_seq, channel.reply_change_count
+    assert (head.reply_id, head.root_seq, head.foreign_seq, head.reply_changes) == expected, channel.id
     if model.home(channel) is not channel:
         for uid in _USERS:
             _check_view(state, model, channel, uid)
@@ -42,6 +43,10 @@ def _check_indexes(state: State, parent: Channel, head: Head) -> None:
     replies = [(each.message, _root_id(thread)) for thread in parent.threads for each in thread.replies()]
     expected = sorted((message.message_id, root_id, message.message_seq) for message, root_id in replies)
     assert logged_replies(state, part, _ALL, len(expected) + 1) == expected
+    changes = [(*parent.reply_changes[each[0]], each) for each in expected if each[0] in parent.reply_changes]
+    assert changed_replies(state, part, _ALL, len(expected) + 1) == sorted(changes)
+    prefixes = [row_keys.CHANGES + channel_part(each.id) + row_keys.REPLY_CHANGE_NUMBER for each in parent.threads]
+    assert sum(len(state.scan(each, row_keys.prefix_end(each))) for each in prefixes) == len(changes)
     listed = [each for each in reversed(parent.threads) if each.replies()]
     numbers = {each.id: state.peek_head(channel_part(each.id)).feed_number for each in parent.threads}
     assert fed_threads(state, part, _ALL) == [(numbers[each.id], _root_id(each)) for each in listed]
