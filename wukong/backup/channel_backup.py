@@ -15,13 +15,13 @@ from wukong.channel.commands import RestoredLane, RestoreEvents
 from wukong.channel.messages.deletion.retention import MESSAGES_PER_COMMAND
 from wukong.channel.messages.messages import last_seq, message_size_bytes, messages_up_to_size
 from wukong.channel.messages.streams import has_message_stream, read_message_stream
-from wukong.channel.messages.threads.feeds import fed_threads
+from wukong.channel.messages.threads.thread_index import thread_pages
 from wukong.channel.queries import channels_with_id
 from wukong.channel.schema import row_keys
 from wukong.channel.schema.effects import Message
-from wukong.channel.schema.ids import ChannelId, Thread, slot_of
+from wukong.channel.schema.ids import ChannelId, slot_of
 from wukong.channel.schema.row_keys import channel_part
-from wukong.channel.schema.rows import Head, encode
+from wukong.channel.schema.rows import encode
 from wukong.channel.state import State
 from wukong.constants import TYPES_WITH_THREADS
 from wukong.errors import DataError
@@ -135,9 +135,9 @@ def open_channel(
 
 def with_threads(state: State, channel: ChannelId) -> list[ChannelId]:
     """List a channel, and then its threads that have replies."""
-    part = channel_part(channel)
-    numbers = range(1, (state.peek_head(part) or Head()).feed_number + 1)
-    return [channel, *(Thread(channel, root_id).channel for _, root_id in fed_threads(state, part, numbers))]
+    threads = (each for page in thread_pages(lambda: state, channel) for each in page)
+    heads = ((each, state.peek_head(channel_part(each))) for each in threads)
+    return [channel, *(each for each, head in heads if head and head.root_seq and head.first_seq <= head.last_seq)]
 
 
 def read_last_seqs(

@@ -13,6 +13,7 @@ streams, so that they are read again if it may have missed their events.
 import asyncio
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from itertools import batched, islice
 from typing import Final
 
@@ -20,7 +21,7 @@ from wukong.channel.messages.changes import NUMBERS_PER_SCAN, feed_entries, last
 from wukong.channel.messages.idempotency import seqs_by_client_number
 from wukong.channel.messages.messages import ERASED, messages_up_to_size, stored_message
 from wukong.channel.messages.streams import MAIN_LANE, read_event_meta
-from wukong.channel.messages.threads.feeds import fed_threads
+from wukong.channel.messages.threads.thread_index import thread_pages
 from wukong.channel.queries import channel_heads
 from wukong.channel.schema.effects import (
     Effect,
@@ -33,7 +34,7 @@ from wukong.channel.schema.effects import (
     MessagesImported,
     MessagesRemoved,
 )
-from wukong.channel.schema.ids import ChannelId, Thread, thread_of
+from wukong.channel.schema.ids import ChannelId, thread_of
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
 from wukong.channel.shapes import stream_text
@@ -303,18 +304,11 @@ class IndexFeed:
             await pace.yield_if_expired()
 
     def _pages_with_threads(self, channels: Sequence[ChannelId]) -> Iterator[Sequence[ChannelId]]:
-        """Yield channels and their threads in pages, which may be empty. The caller may pause after each."""
+        """Yield channels and their threads in pages. The caller may pause after each."""
         for page in batched(channels, CHANNELS_PER_PAGE):
             yield page
             for channel in page:
-                part, first = channel_part(channel), 1
-                # Oldest first, because a reply moves its thread to the end of the feed.
-                while head := (state := self._node.state_of(channel.id)).peek_head(part):
-                    if head.root_seq or first > head.feed_number:
-                        break
-                    numbers = range(first, min(first + NUMBERS_PER_SCAN, head.feed_number + 1))
-                    yield [Thread(channel, root_id).channel for _, root_id in fed_threads(state, part, numbers)]
-                    first = numbers.stop
+                yield from thread_pages(partial(self._node.state_of, channel.id), channel)
 
     async def catch_up_channel(self, channel: ChannelId, pace: TimeSlice) -> None:
         """Index what the index has missed of a channel, and return when it is not behind. Raises Unavailable."""

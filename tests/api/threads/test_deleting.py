@@ -22,6 +22,7 @@ from tests.support.stack import Stack
 from wukong.api.admin import erasing, retention_runs, retention_search
 from wukong.channel.commands import PostEvent, TrimMessages
 from wukong.channel.messages.streams import has_message_stream
+from wukong.channel.messages.threads import thread_index
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import encode
 from wukong.limits import DAY_MS
@@ -43,6 +44,7 @@ def steps(request, monkeypatch):
             monkeypatch.setattr(module, "RUN_LIMIT_S", 0)
         monkeypatch.setattr(retention_search, "PAGE_CHANNELS", 1)
         monkeypatch.setattr(erasing, "_SCAN_PAGE_ROWS", 2)
+        monkeypatch.setattr(thread_index, "PAGE_THREADS", 1)
 
 
 async def new_thread(api, contents, chat=GROUP):
@@ -124,6 +126,38 @@ async def test_an_erasure_in_a_chat_reaches_its_threads_and_no_others(api, steps
     assert not has_message_stream(state, channel_part(empty), "n")
     assert (await run(api, None, "/erase", uid="a"))[0] == 2
     assert await replies(api, named(OTHER)) == "-b"
+
+
+async def test_an_erasure_in_a_chat_reads_no_more_rows_when_other_chats_have_more_threads(api, monkeypatch):
+    await new_thread(api, "a")
+    state = api.stack.node.states[0]
+    counts, scan = [], state.scan
+
+    def count_rows(*arguments, **options):
+        counts.append(len(rows := scan(*arguments, **options)))
+        return rows
+
+    async def erase():
+        counts.clear()
+        await run(api, G, "/erase", uid="b")
+        return len(counts), sum(counts)
+
+    monkeypatch.setattr(state, "scan", count_rows)
+    before = await erase()
+    for _ in range(5):
+        await reply(api, await new_root(api, named(OTHER)), from_uid="b")
+    assert await erase() == before
+
+
+async def test_an_erasure_ends_though_the_threads_get_a_reply_after_each_request(api, monkeypatch):
+    monkeypatch.setattr(erasing, "RUN_LIMIT_S", 0)
+    threads, cursor = [await new_thread(api, "aa") for _ in range(2)], ""
+    for _ in range(20):
+        if not (cursor := (await api.post("/erase", GROUP | {"uid": "a", "cursor": cursor}))["cursor"]):
+            break
+        for thread in threads:
+            await reply(api, thread, "b", from_uid="b")
+    assert (cursor, (await replies(api)).rstrip("b")) == ("", "----")
 
 
 async def test_deleted_replies_return_empty_after_an_erasure_in_their_chat(api):

@@ -3,6 +3,7 @@
 from typing import Final
 
 from wukong.channel.messages.messages import message_by_id
+from wukong.channel.messages.threads.thread_index import index_thread
 from wukong.channel.schema.ids import Thread
 from wukong.channel.schema.row_keys import channel_part
 from wukong.channel.schema.rows import Head
@@ -20,10 +21,11 @@ def root_seq_of(state: State, thread: Thread, head: Head | None) -> int:
     return 0 if root is None else root.message_seq
 
 
-def begin_thread(head: Head, root_seq: int) -> None:
+def begin_thread(state: State, thread: Thread, head: Head, root_seq: int) -> None:
     """Make a head that of a thread, before its first reply is stored. Later calls change nothing."""
     if not head.root_seq:
         head.root_seq, head.foreign_seq = root_seq, head.last_seq
+        index_thread(state, thread)
 
 
 def seq_before_replies(head: Head | None) -> int:
