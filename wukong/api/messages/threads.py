@@ -1,6 +1,5 @@
 """Threads for back ends: addressing a reply, and the summaries of a chat's threads."""
 
-import re
 from functools import partial
 from typing import Annotated, Final
 
@@ -16,14 +15,13 @@ from wukong.api.http.fields import Required
 from wukong.api.http.request import BAD_CHANNEL_ID, CHANNEL_ID_MISSING, refuse_if, require
 from wukong.api.http.route import EXAMPLE_GROUP, post
 from wukong.channel.messages.views.dialects import V2_FOR_MEMBERS, V3, Dialect
-from wukong.channel.schema.ids import ChannelId, Thread, shown_id, thread_of
+from wukong.channel.schema.ids import MESSAGE_ID, ChannelId, Thread, shown_id, thread_of
 from wukong.channel.shapes import MessageShape, shape_messages
 from wukong.constants import THREAD, TYPES_WITH_THREADS
 from wukong.util.work_queue import TimeSlice
 
 ROOTS_LIMIT_COUNT: Final = 200
 NO_THREADS_HERE: Final = "only one-to-one chats and groups have threads: channel_type must be 1, 2 or 12"
-_MESSAGE_ID: Final = re.compile(r"[1-9][0-9]{0,18}")
 
 
 class SummariesBody(ChannelBody):
@@ -47,7 +45,7 @@ class SummariesShape(msgspec.Struct):
 
 def parse_root_id(text: str) -> int:
     """Parse the id of a thread's root. Raises RequestRefused."""
-    refuse_if(not _MESSAGE_ID.fullmatch(text.strip()), "a thread's root must be the message_idstr of a message")
+    refuse_if(not MESSAGE_ID.fullmatch(text.strip()), "a thread's root must be the message_idstr of a message")
     return int(text)
 
 

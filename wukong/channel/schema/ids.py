@@ -64,8 +64,10 @@ class Thread(NamedTuple):
         return Thread(ChannelId(self.parent.type, parent_id), self.root_id).channel
 
 
+MESSAGE_ID: Final = re.compile("[1-9][0-9]{0,18}")
+"""A message's id as text."""
 _THREAD_START: Final = "t1/"
-_THREAD_ID: Final = re.compile(r"t1/(1|2|12)/([1-9][0-9]{0,18})/([A-Za-z0-9_-]{2,})")
+_THREAD_ID: Final = re.compile(f"t1/(1|2|12)/({MESSAGE_ID.pattern})/([A-Za-z0-9_-]{{2,}})")
 _CACHED_ID_CHARS: Final = 256
 
 
