@@ -94,6 +94,10 @@ function readList(client) {
   return getOrCreate(lists, client.chats, () => ({
     ...copyFields(client, LIST_FIELDS),
     chats: client.chats.map(readRow),
+    // Reading them makes the client load them.
+    get unreadThreads() {
+      return client.unreadThreads;
+    },
     profileOf: (uid) => client.profile(uid),
     supports: (call) => client.supports(call)
   }));
@@ -113,13 +117,20 @@ function readChat(client, chat) {
   return getOrCreate(openChats, chat.messages, () => ({
     ...readRow(chat),
     ...copyFields(chat, OPEN_FIELDS),
+    ...chat.parent && { root: chat.root, summary: chat.summary },
     profileOf: (uid) => client.profile(uid),
     fileUrl: (url) => chat.fileUrl(url),
     mayEdit: (message) => chat.mayEdit(message),
     mayRecall: (message) => chat.mayRecall(message)
   }));
 }
-var SERVER_LIST = { ...LIST_FIELDS, chats: [], profileOf: (name) => ({ name }), supports: () => false };
+var SERVER_LIST = {
+  ...LIST_FIELDS,
+  chats: [],
+  unreadThreads: [],
+  profileOf: (name) => ({ name }),
+  supports: () => false
+};
 function createServerChat(chat) {
   return {
     ...identify(chat),

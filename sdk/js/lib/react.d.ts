@@ -3,6 +3,7 @@ import { type ChatSwitches } from "./client/answers.js";
 import type { Chat } from "./client/chats/chat.js";
 import type { WukongClient } from "./client/client.js";
 import type { Profile } from "./client/profiles.js";
+import type { Thread } from "./client/threads/thread.js";
 declare const LIST_FIELDS: {
     readonly uid: "";
     readonly state: "connecting";
@@ -51,10 +52,13 @@ export interface ChatRow extends Pick<Chat, "id" | "type" | "profile" | keyof ty
     readonly switches: ChatSwitches;
 }
 export interface ChatSnapshot extends ChatRow, Pick<Chat, "fileUrl" | "mayEdit" | "mayRecall" | keyof typeof OPEN_FIELDS> {
+    /** Only in a thread: its root, and its summary from the first reply on. */
+    readonly root?: Thread["root"];
+    readonly summary?: Thread["summary"];
     /** Returns a user's name and avatar. */
     profileOf(uid: string): Profile;
 }
-export interface ListSnapshot extends Pick<WukongClient, "supports" | keyof typeof LIST_FIELDS> {
+export interface ListSnapshot extends Pick<WukongClient, "supports" | "unreadThreads" | keyof typeof LIST_FIELDS> {
     readonly chats: readonly ChatRow[];
     /** Returns a user's name and avatar. */
     profileOf(uid: string): Profile;

@@ -20,3 +20,7 @@ export type { PickedFile } from "./client/picked-file.js";
 export type { UploadTarget } from "./client/platform/host.js";
 export type { Profile, ProfileLoader } from "./client/profiles.js";
 export type { ClientStorage, OutboxStorage } from "./client/storage/storage.js";
+export type { ThreadFilters, ThreadPage, ThreadRow } from "./client/threads/chat-threads.js";
+export type { ThreadSummary } from "./client/threads/summaries.js";
+export type { Thread } from "./client/threads/thread.js";
+export { THREAD } from "./client/threads/thread-ids.js";

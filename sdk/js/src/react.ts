@@ -12,6 +12,7 @@ import { readRules } from "./client/chats/rules.js";
 import { getSwitches } from "./client/chats/switches.js";
 import type { WukongClient } from "./client/client.js";
 import type { Profile } from "./client/profiles.js";
+import type { Thread } from "./client/threads/thread.js";
 
 // The fields that snapshots copy, with their values on a server and during hydration. By then the browser's client may
 // have its chats, but the first render has to equal the server's.
@@ -70,11 +71,14 @@ export interface ChatRow extends Pick<Chat, "id" | "type" | "profile" | keyof ty
 export interface ChatSnapshot
   extends ChatRow,
     Pick<Chat, "fileUrl" | "mayEdit" | "mayRecall" | keyof typeof OPEN_FIELDS> {
+  /** Only in a thread: its root, and its summary from the first reply on. */
+  readonly root?: Thread["root"];
+  readonly summary?: Thread["summary"];
   /** Returns a user's name and avatar. */
   profileOf(uid: string): Profile;
 }
 
-export interface ListSnapshot extends Pick<WukongClient, "supports" | keyof typeof LIST_FIELDS> {
+export interface ListSnapshot extends Pick<WukongClient, "supports" | "unreadThreads" | keyof typeof LIST_FIELDS> {
   readonly chats: readonly ChatRow[];
   /** Returns a user's name and avatar. */
   profileOf(uid: string): Profile;
@@ -109,6 +113,10 @@ function readList(client: WukongClient): ListSnapshot {
   return getOrCreate(lists, client.chats, () => ({
     ...copyFields(client, LIST_FIELDS),
     chats: client.chats.map(readRow),
+    // Reading them makes the client load them.
+    get unreadThreads() {
+      return client.unreadThreads;
+    },
     profileOf: (uid) => client.profile(uid),
     supports: (call) => client.supports(call),
   }));
@@ -130,6 +138,7 @@ function readChat(client: WukongClient, chat: Chat): ChatSnapshot {
   return getOrCreate(openChats, chat.messages, () => ({
     ...readRow(chat),
     ...copyFields(chat, OPEN_FIELDS),
+    ...(chat.parent && { root: (chat as Thread).root, summary: (chat as Thread).summary }),
     profileOf: (uid) => client.profile(uid),
     fileUrl: (url) => chat.fileUrl(url),
     mayEdit: (message) => chat.mayEdit(message),
@@ -137,7 +146,13 @@ function readChat(client: WukongClient, chat: Chat): ChatSnapshot {
   }));
 }
 
-const SERVER_LIST: ListSnapshot = { ...LIST_FIELDS, chats: [], profileOf: (name) => ({ name }), supports: () => false };
+const SERVER_LIST: ListSnapshot = {
+  ...LIST_FIELDS,
+  chats: [],
+  unreadThreads: [],
+  profileOf: (name) => ({ name }),
+  supports: () => false,
+};
 
 function createServerChat(chat: Chat): ChatSnapshot {
   return {

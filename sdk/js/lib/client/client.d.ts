@@ -7,6 +7,7 @@ import { type Message } from "./message.js";
 import type { Options } from "./options.js";
 import type { SendOptions, Sent } from "./outbox/sending.js";
 import { type Profile } from "./profiles.js";
+import type { ThreadRow } from "./threads/chat-threads.js";
 export interface ClientOptions extends Options<Chat> {
 }
 export interface SearchPage {
@@ -34,6 +35,8 @@ export declare class WukongClient extends Target {
     loadMoreChats(): Promise<void>;
     /** The unread messages of all chats that are not muted, also of those that are not in `chats`. */
     get unread(): number;
+    /** The threads of `chats` with unread replies, the latest first. The client loads them when this is first read. */
+    get unreadThreads(): readonly ThreadRow[];
     /** JSON for the option `positions` of the next client: each chat's last delivered seq, and keys that begin with "0:". */
     get positions(): Record<string, number>;
     /** Calls the listener now and after every change of a chat, a profile, `state` or `canSendFiles`. Returns a function that ends this. */

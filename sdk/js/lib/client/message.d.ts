@@ -2,6 +2,7 @@
 /** Messages as programs see them, and their conversion from the server's rows. */
 import type { MessageShape } from "./answers.js";
 import { type CheckedContent, type Reply } from "./content.js";
+import type { ThreadSummary } from "./threads/summaries.js";
 /** A message never changes: an edit, a reaction or the next part of a stream replaces it by a new object. */
 export interface Message extends CheckedContent {
     /** Identifies the message in its chat, and stays when it is stored. Use it as the key in lists. */
@@ -20,7 +21,7 @@ export interface Message extends CheckedContent {
     readonly messageSeq: number;
     /** The sender's number of the message. */
     readonly clientMsgNo: string;
-    /** The id of the message's chat. In a one-to-one chat, it is the other user's uid, or empty for the system account. */
+    /** The id of the message's chat. In a one-to-one chat, it is the other user's uid, or empty for the system account. A reply has the id of its thread. */
     readonly channelId: string;
     readonly channelType: number;
     readonly fromUid: string;
@@ -62,6 +63,8 @@ export interface Message extends CheckedContent {
     readonly unreadCount?: number;
     /** Whether the content is cut short: in `lastMessage` by the option `previewBytes`, and in `pins` if it has over 8 KiB. */
     readonly isCut?: boolean;
+    /** The summary of the replies to this message. Only the `messages` of a chat have it, from the first reply on. */
+    readonly thread?: ThreadSummary;
 }
 type RequiredField = "messageId" | "messageSeq" | "clientMsgNo" | "channelId" | "channelType" | "fromUid" | "timestamp";
 /** What one source knows about a message. */

@@ -26,11 +26,6 @@ export function toChatId(id: string, type: number, uid: string): string {
   return type === PERSON && chatId === SYSTEM_UID ? "" : chatId;
 }
 
-/** @internal Whether a channel is a thread. Calls refuse such an id, so it can't have a chat. */
-export function isThread(id: string, type: number): boolean {
-  return type === 13 && /^t1\/\d+\/\d+\//.test(id);
-}
-
 /** @internal */
 export function checkChannel(id: string, type: number): void {
   if (typeof id !== "string" || typeof type !== "number") {

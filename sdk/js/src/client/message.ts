@@ -2,6 +2,7 @@
 import type { MessageShape } from "./answers.js";
 import { type CheckedContent, checkContent, checkReply, type Reply } from "./content.js";
 import { decode, decodeText } from "./payload.js";
+import type { ThreadSummary } from "./threads/summaries.js";
 
 /** A message never changes: an edit, a reaction or the next part of a stream replaces it by a new object. */
 export interface Message extends CheckedContent {
@@ -21,7 +22,7 @@ export interface Message extends CheckedContent {
   readonly messageSeq: number;
   /** The sender's number of the message. */
   readonly clientMsgNo: string;
-  /** The id of the message's chat. In a one-to-one chat, it is the other user's uid, or empty for the system account. */
+  /** The id of the message's chat. In a one-to-one chat, it is the other user's uid, or empty for the system account. A reply has the id of its thread. */
   readonly channelId: string;
   readonly channelType: number;
   readonly fromUid: string;
@@ -61,6 +62,8 @@ export interface Message extends CheckedContent {
   readonly unreadCount?: number;
   /** Whether the content is cut short: in `lastMessage` by the option `previewBytes`, and in `pins` if it has over 8 KiB. */
   readonly isCut?: boolean;
+  /** The summary of the replies to this message. Only the `messages` of a chat have it, from the first reply on. */
+  readonly thread?: ThreadSummary;
   /** @internal The text of a stream so far. */
   readonly streamed?: string | undefined;
   /** @internal The local address of a file that is being uploaded. */
@@ -137,6 +140,11 @@ export function readIdSecond(messageId: string): number {
 /** @internal Compares two message ids exactly. As numbers they would lack their last digits. */
 export function isLaterId(id: string, other: string): boolean {
   return id.length === other.length ? id > other : id.length > other.length;
+}
+
+/** @internal */
+export function pickLaterId(id: string, other: string): string {
+  return isLaterId(other, id) ? other : id;
 }
 
 /** @internal Returns the lowest id that a message of this unix second can have. */

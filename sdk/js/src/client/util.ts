@@ -21,6 +21,13 @@ export function createRandomId(): string {
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
+let ticksCount = 0;
+
+/** Returns a rising number, which tells whether a request began before an event. */
+export function tick(): number {
+  return ++ticksCount;
+}
+
 export function sleep(delayMs: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, delayMs));
 }

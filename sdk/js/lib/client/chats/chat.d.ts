@@ -4,6 +4,8 @@ import { type Message } from "../message.js";
 import type { FileOptions, SendOptions, Sent } from "../outbox/sending.js";
 import type { PickedFile } from "../picked-file.js";
 import type { Profile } from "../profiles.js";
+import { type ThreadFilters, type ThreadPage } from "../threads/chat-threads.js";
+import type { Thread } from "../threads/thread.js";
 import { type PendingAnswer } from "./pending-answers.js";
 import { type Rules } from "./rules.js";
 export interface MemberPage {
@@ -27,7 +29,7 @@ export interface MutePage {
     next: string;
 }
 export interface ReportPage {
-    /** Up to 100 reported messages, newest first. count: the users who have reported a message since its last dismissal. */
+    /** Up to 100 reported messages, newest first, and then the replies in threads. count: the users who have reported a message since its last dismissal. */
     reports: {
         message: Message;
         count: number;
@@ -53,6 +55,8 @@ type SeenMessage = Pick<Message, "messageId" | "version" | "content">;
 export declare class Chat {
     readonly id: string;
     readonly type: number;
+    /** Only in a thread: the chat that contains its root. */
+    readonly parent: Chat | undefined;
     /** The messages, oldest first and without gaps, then those that are not stored yet. A new array after every change. */
     get messages(): readonly Message[];
     /** The message that was written last. It may be an own one that waits or has failed. A closed chat asks for no keys. */
@@ -70,8 +74,8 @@ export declare class Chat {
     readonly subscribe: (listener: (messages: readonly Message[]) => void) => (() => void);
     loadOlder(): Promise<void>;
     loadNewer(): Promise<void>;
-    /** Makes `messages` contain the message with this seq, such as a search hit, a pin or a quoted message. */
-    jumpTo({ messageSeq }: Pick<Message, "messageSeq">): Promise<void>;
+    /** Makes `messages` contain the message with this seq, such as a search hit, a pin or a quoted message. For a reply in one of the chat's threads, that is its root. */
+    jumpTo(message: Pick<Message, "messageSeq">): Promise<void>;
     /** Reads the messages with up to 100 seqs. Leaves out those that no longer exist. */
     fetchMessages(seqs: readonly number[]): Promise<Message[]>;
     /**
@@ -97,6 +101,10 @@ export declare class Chat {
     get typing(): readonly string[];
     /** Tells the others that the user is typing. Call it at every keystroke; it sends at most one command in 3 seconds. */
     sendTyping(): void;
+    /** Returns the thread of a stored message, always as the same object. Its first reply creates it on the server. */
+    thread({ messageId }: StoredMessage): Thread;
+    /** Returns a page of the chat's threads that have replies. */
+    listThreads(filters?: ThreadFilters): Promise<ThreadPage>;
     /** The answers that bots are working on, oldest first. In a large chat, only those to the user's own questions. */
     get pendingAnswers(): readonly PendingAnswer[];
     /** Stops a bot's answer to the user's own message, and keeps its text so far. An answer that has ended stays as it is. */
@@ -109,7 +117,7 @@ export declare class Chat {
     pin(message: StoredMessage): Promise<void>;
     unpin(message: StoredMessage): Promise<void>;
     /** Reports a message to the operators. Its sender doesn't learn of that. */
-    report({ messageId }: StoredMessage, why?: string): Promise<void>;
+    report(message: StoredMessage, why?: string): Promise<void>;
     get isModerator(): boolean;
     get rules(): Rules;
     /** While a mute refuses the user's messages: its end in unix seconds, or Infinity. Else 0. Unrelated to `isMuted`. */
@@ -128,7 +136,7 @@ export declare class Chat {
     /** For a moderator, with the rule `reports`: returns a page of the reported messages, also those of blocked users. */
     reportedMessages(cursor?: string): Promise<ReportPage>;
     /** Takes a message off the list of all moderators until another user reports it. Operators keep its reports. */
-    dismissReports({ messageId }: StoredMessage): Promise<void>;
+    dismissReports(message: StoredMessage): Promise<void>;
     /** The JSON object that your back end has stored with the chat, unchecked. */
     get data(): RawContent | undefined;
     /** The name and avatar of the other user or of the channel: from a channel's `data`, or else the option `profiles`. */

@@ -45,22 +45,28 @@ export async function searchBeyondList(page: SyncAnswer, search: Search): Promis
       search.deliver(entry);
     }
   };
-  const readAll = async (ids: ChatId[]) => {
-    for (let left = ids; left.length > 0;) {
-      const asked = takeIds(left, search.pageCount, ([id]) => id);
-      const answer = await search.read(asked);
-      take(answer?.chats ?? []);
-      left = [...(answer?.rest ?? []), ...left.slice(asked.length)];
-    }
-  };
   take(page.chats);
   let ids = rest.slice(0, -TAIL_COUNT).filter(mayBeBehind);
   while (ids.length > 0 && !hasReachedOld) {
-    await readAll(ids.splice(0, search.pageCount));
+    await readEntries(ids.splice(0, search.pageCount), search, take);
     ids = ids.filter(mayBeBehind);
   }
-  await readAll(rest.slice(-TAIL_COUNT));
+  await readEntries(rest.slice(-TAIL_COUNT), search, take);
   return hasReachedOld || knowsOldest || !(page.more || page.beyond);
+}
+
+/** Reads the entries of these chats, and passes on each page. */
+export async function readEntries(
+  ids: ChatId[],
+  { pageCount, read }: Pick<Search, "pageCount" | "read">,
+  take: (entries: Entry[]) => void,
+): Promise<void> {
+  for (let left = ids; left.length > 0;) {
+    const asked = takeIds(left, pageCount, ([id]) => id);
+    const answer = await read(asked);
+    take(answer?.chats ?? []);
+    left = [...(answer?.rest ?? []), ...left.slice(asked.length)];
+  }
 }
 
 /** Whether the chat's last message is the one that the client had before this connection. */

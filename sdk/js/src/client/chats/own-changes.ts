@@ -8,8 +8,8 @@ import { createMessage, type Message } from "../message.js";
 import { type Change, findSubject } from "../outbox/action.js";
 import { decode } from "../payload.js";
 
-/** An entry with the user's changes. */
-export type ChangedEntry = Partial<Entry> & { deleted?: boolean };
+/** An entry with the user's changes. Only a thread has `following`. */
+export type ChangedEntry = Partial<Entry> & { deleted?: boolean; following?: boolean };
 
 interface Confirmed {
   change: Change;
@@ -99,6 +99,9 @@ export class OwnChanges {
 function findEntryFields({ name, body }: Change): ChangedEntry {
   if (name === "read") {
     return { read_seq: body.seq ?? 0, marked_unread: false };
+  }
+  if (name === "follow" || name === "unfollow") {
+    return { following: name === "follow" };
   }
   return name === "unread" ? { marked_unread: true } : body;
 }

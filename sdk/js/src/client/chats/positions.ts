@@ -21,6 +21,8 @@ const SEQ_PREFIX = "0:seq:";
 const TIME_PREFIX = "0:time:";
 /** Before a chat's key: how far that id was rounded up, in units of 4. */
 const EXCESS_PREFIX = "0:excess:";
+/** Before a chat's key: the id of the last delivered reply in any of its threads. */
+const REPLIES_PREFIX = "0:replies:";
 const EXCESS_UNIT = 4;
 const IDS_PER_S = 1000 * IDS_PER_MS;
 
@@ -64,14 +66,31 @@ export function readPositions(positions: Positions): SavedPosition[] {
   return ofChats.map(([key, position]) => {
     const { [SEQ_PREFIX + key]: seq = 0, [TIME_PREFIX + key]: time, [EXCESS_PREFIX + key]: excess = 0 } = positions;
     return {
-      id: key.slice(key.indexOf(":") + 1),
-      type: Number.parseInt(key, 10),
+      ...parseKey(key),
       position,
       // A raised position covers messages with higher ids, which would look like new ones.
       maxId: time && position <= seq ? time * IDS_PER_S - excess * EXCESS_UNIT : undefined,
       isUnchanged: position === seq,
     };
   });
+}
+
+export function writeReplyPosition(key: string, replyId: string): [string, number][] {
+  return writeId(REPLIES_PREFIX + key, replyId);
+}
+
+export function readReplyPositions(positions: Positions): { id: string; type: number; replyId: string }[] {
+  const [suffix = ""] = GROUP_SUFFIXES;
+  const firstKeys = Object.keys(positions).filter((key) => key.startsWith(REPLIES_PREFIX) && key.endsWith(suffix));
+  return firstKeys.flatMap((firstKey) => {
+    const key = firstKey.slice(0, -suffix.length);
+    const replyId = readId(positions, key);
+    return replyId ? { ...parseKey(key.slice(REPLIES_PREFIX.length)), replyId } : [];
+  });
+}
+
+function parseKey(key: string): { id: string; type: number } {
+  return { id: key.slice(key.indexOf(":") + 1), type: Number.parseInt(key, 10) };
 }
 
 export function writeId(key: string, id: string): [string, number][] {

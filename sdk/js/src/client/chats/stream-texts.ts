@@ -31,6 +31,10 @@ interface Stream {
 /** "gap": the event cannot be shown before the message is read. "ended": the history may have the final text. */
 export type StreamEffect = "shown" | "gap" | "ended" | "ignored";
 
+export function isStreamEnd({ type }: Events["stream"]): boolean {
+  return END_TYPES.includes(type.trim().toLowerCase());
+}
+
 export class StreamTexts {
   /** By clientMsgNo, because an event may come before its message. */
   #streams = new Map<string, Stream>();
@@ -72,7 +76,7 @@ export class StreamTexts {
     const { client_msg_no: clientMsgNo, payload, text_offset: offset } = event;
     // The server pushes the type as the writer has spelled it.
     const type = event.type.trim().toLowerCase();
-    if (END_TYPES.includes(type)) {
+    if (isStreamEnd(event)) {
       this.#findOrAdd(clientMsgNo);
       return "ended";
     }

@@ -3,7 +3,18 @@ import type { ChatSwitches } from "../answers.js";
 import type { Refused } from "../errors.js";
 import type { PickedFile } from "../picked-file.js";
 
-export const CHANGE_NAMES = ["read", "unread", "set_chat", "edit", "recall", "react", "pin", "unpin"] as const;
+export const CHANGE_NAMES = [
+  "read",
+  "unread",
+  "set_chat",
+  "edit",
+  "recall",
+  "react",
+  "pin",
+  "unpin",
+  "follow",
+  "unfollow",
+] as const;
 
 /** The name and type with which a cover is uploaded. */
 export const COVER = { name: "cover.jpg", type: "image/jpeg" };
@@ -105,5 +116,5 @@ export function findSubject({ name, body }: Change): string {
   if (name === "set_chat") {
     return `${name} ${Object.keys(body)}`;
   }
-  return `${name === "unpin" ? "pin" : name} ${body.message_id ?? ""}`;
+  return `${name === "unpin" ? "pin" : name === "unfollow" ? "follow" : name} ${body.message_id ?? ""}`;
 }

@@ -126,7 +126,8 @@ export class Uploader {
 
   async #transfer(item: MessageItem, upload: Upload): Promise<UploadResult> {
     const { connection, host, list, options } = this.#context;
-    const chat = item.chat as Chat;
+    // A chat shares its files with its threads, so the app's rules for it cover them.
+    const chat = (item.chat as Chat).home;
     const askApp = options.upload?.bind(options, upload.file as File, chat);
     if (askApp) {
       return { fields: { url: await uploadFile(host, upload, askApp) } };

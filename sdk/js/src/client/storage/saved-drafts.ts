@@ -32,7 +32,8 @@ interface Saved extends DraftContent {
 export interface DraftChat {
   readonly id: string;
   readonly type: number;
-  readonly entry: { readonly server: object | undefined };
+  /** The chat that has the entry. A thread's draft ends with it. */
+  readonly home: { readonly entry: { readonly server: object | undefined } };
   readonly error: Error | undefined;
   readonly isDisbanded: boolean;
 }
@@ -96,7 +97,7 @@ export class SavedDrafts {
     if (!saved || erasuresCount !== this.#erasuresCount) {
       return undefined;
     }
-    this.#known.set(key, this.#known.get(key) ?? { wasListed: saved.wasListed || Boolean(chat.entry.server) });
+    this.#known.set(key, this.#known.get(key) ?? { wasListed: saved.wasListed || Boolean(chat.home.entry.server) });
     return saved;
   }
 
@@ -107,7 +108,7 @@ export class SavedDrafts {
       void this.#remove(key);
       return;
     }
-    const wasListed = Boolean(chat.entry.server || this.#known.get(key)?.wasListed);
+    const wasListed = Boolean(chat.home.entry.server || this.#known.get(key)?.wasListed);
     this.#remember(key, wasListed);
     if (draft.content.length > TEXT_LIMIT_CHARS) {
       void this.#storage.remove(key);
@@ -133,7 +134,7 @@ export class SavedDrafts {
   /** Drops the drafts of the chats that have ended. isCovered: whether the sync would have brought a chat's entry. */
   async onSynced<Chat extends DraftChat>(
     list: { peek(id: string, type: number): Chat },
-    isCovered: (chat: Chat) => boolean,
+    isCovered: (chat: Chat["home"]) => boolean,
   ): Promise<void> {
     await this.#ready;
     for (const [key, draft] of this.#known) {
@@ -141,9 +142,9 @@ export class SavedDrafts {
         const [, id, type] = JSON.parse(key.slice(PREFIX.length));
         return list.peek(id, type);
       });
-      if (chat?.entry.server && !chat.isDisbanded) {
+      if (chat?.home.entry.server && !chat.isDisbanded) {
         draft.wasListed = true;
-      } else if (chat && (chat.isDisbanded || (draft.wasListed && isCovered(chat)))) {
+      } else if (chat && (chat.isDisbanded || (draft.wasListed && isCovered(chat.home)))) {
         this.drop(chat);
       }
     }

@@ -1,0 +1,131 @@
+/** The event "update" for the replies that the program has got, whose threads keep no messages while they are closed. */
+import type { Entry } from "../answers.js";
+import type { Chat, ChatContext } from "../chats/chat.js";
+import type { Message } from "../message.js";
+import { dropOldest } from "../util.js";
+import { THREAD, toMessage } from "./thread-ids.js";
+
+/** As many as a chat keeps of its own messages. */
+const HEARD_LIMIT_COUNT = 1_000;
+const SEQS_LIMIT_COUNT = 100;
+
+type Heard = Pick<Message, "channelId" | "messageSeq" | "version" | "isStreaming">;
+
+/** @internal */
+export class ReplyUpdates {
+  #chat: Chat;
+  #context: ChatContext;
+  /** By the id of a reply, the state that the program has. */
+  #heard = new Map<string, Heard>();
+  /** The replies have all changes up to this number. Undefined until the first entry. */
+  #changeNumber: number | undefined;
+  #entryNumber: number | undefined;
+  #mayHaveChanges = false;
+  #mayHaveEnded = false;
+
+  constructor(chat: Chat, context: ChatContext) {
+    this.#chat = chat;
+    this.#context = context;
+  }
+
+  onEntry({ reply_changes: number = 0 }: Entry): void {
+    this.#entryNumber = number;
+    this.#changeNumber ??= number;
+    this.#mayHaveChanges ||= number !== this.#changeNumber;
+  }
+
+  onHint(): void {
+    this.#mayHaveChanges = true;
+  }
+
+  /** The changes do not report the end of a stream. */
+  onStreamEnded(): void {
+    this.#mayHaveEnded = true;
+  }
+
+  /** Hints may have been lost. */
+  markStale(): void {
+    this.#mayHaveEnded = true;
+    this.#mayHaveChanges ||= !this.#chat.entry.server && !this.#chat.entry.unlisted;
+  }
+
+  onDelivered({ messageId, channelId, messageSeq, version, isStreaming }: Message): void {
+    if (this.#context.hasUpdateListeners()) {
+      dropOldest(this.#heard.set(messageId, { channelId, messageSeq, version, isStreaming }), HEARD_LIMIT_COUNT);
+    }
+  }
+
+  /** Emits a state of a reply unless the program has it. An open thread and `read` may both find a change. */
+  report(reply: Message): void {
+    const heard = this.#heard.get(reply.messageId);
+    // A hook can rewrite the user's own reply without a new version.
+    const mayBeRewritten = reply.version === 0 && reply.fromUid === this.#context.connection.uid;
+    if (!heard || isLater(reply, heard) || mayBeRewritten) {
+      Object.assign(heard ?? {}, { version: reply.version, isStreaming: reply.isStreaming });
+      if (this.#chat.view.isShown(reply)) {
+        this.#context.emit("update", reply);
+      }
+    }
+  }
+
+  /** Call it when the program has all replies, so that no change comes before its reply. */
+  async read(): Promise<void> {
+    const { background } = this.#context;
+    const mayHaveChanges = this.#mayHaveChanges;
+    const mayHaveEnded = this.#mayHaveEnded;
+    this.#mayHaveChanges = this.#mayHaveEnded = false;
+    try {
+      if (this.#heard.size === 0) {
+        this.#changeNumber = this.#entryNumber;
+      } else if (mayHaveChanges && !this.#context.calls.lacks("replies")) {
+        await this.#readChanges();
+      }
+      if (mayHaveEnded) {
+        await this.#readStreams();
+      }
+    } catch (error) {
+      if (!background.isFinal(error)) {
+        this.#mayHaveChanges ||= mayHaveChanges;
+        this.#mayHaveEnded ||= mayHaveEnded;
+        throw error;
+      }
+    }
+  }
+
+  async #readChanges(): Promise<void> {
+    for (let hasMore = true; hasMore;) {
+      const body = this.#chat.toBody<"replies">({ changed_after: this.#changeNumber ?? 0 });
+      const page = await this.#context.background.read("replies", body);
+      await this.#reportLater(page.messages.map((row) => toMessage(row, this.#chat)));
+      this.#changeNumber = Number(page.after);
+      hasMore = page.more;
+    }
+  }
+
+  async #readStreams(): Promise<void> {
+    const unfinished = [...this.#heard.values()].filter((each) => each.isStreaming);
+    for (const id of new Set(unfinished.map((each) => each.channelId))) {
+      const seqs = unfinished.filter((each) => each.channelId === id).map((each) => each.messageSeq);
+      await this.#reportLater(
+        await this.#context.list.peek(id, THREAD).reader.fetchMessages(seqs.slice(-SEQS_LIMIT_COUNT)),
+      );
+    }
+  }
+
+  async #reportLater(replies: Message[]): Promise<void> {
+    for (const reply of replies) {
+      const heard = this.#heard.get(reply.messageId);
+      if (heard && isLater(reply, heard)) {
+        const isLoading = reply.reply?.state === "loading";
+        const [completed = reply] = isLoading
+          ? await this.#context.list.peek(reply.channelId, THREAD).reader.addOriginals([reply])
+          : [];
+        this.report(this.#chat.keyed.show(completed));
+      }
+    }
+  }
+}
+
+function isLater(reply: Message, heard: Heard): boolean {
+  return reply.version === heard.version ? heard.isStreaming && !reply.isStreaming : reply.version > heard.version;
+}
