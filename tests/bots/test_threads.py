@@ -67,6 +67,17 @@ async def test_a_bot_gets_no_reply_to_a_hidden_root_but_answers_after_its_remova
         assert [each["to_uid"] for each in program.questions] == ["helper"]
 
 
+async def test_a_bot_gets_no_reply_to_a_root_that_an_import_has_hidden_from_it() -> None:
+    async with bot_environment(program := FakeProgram(echo)) as env, Api(env) as api:
+        hidden, shown = await new_thread(env), await new_thread(env)
+        chats = [{"uid": "helper", "deleted_seq": 1}]
+        await api.post("/import/chats", IN_LUNCH | {"chats": chats, "hide_deleted": True})
+        await env.say(hidden.channel, "hidden")
+        await env.say(shown.channel, "shown")
+        await env.until_no_questions()
+        assert [said(each) for each in program.questions] == ["shown"]
+
+
 async def test_bots_answer_each_other_only_a_few_times_in_a_thread() -> None:
     async with bot_environment(FakeProgram(echo), uids=("helper", "other")) as env:
         await env.say(LUNCH, "root")

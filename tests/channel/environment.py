@@ -47,6 +47,7 @@ from wukong.channel.schema.effects import (
     EventPush,
     ExtraChanged,
     FanOut,
+    HistoryHidden,
     IncarnationEnded,
     MembersChanged,
     Message,
@@ -135,6 +136,7 @@ class ChannelEnvironment:
         self.origins: dict[int, Origin] = {}
         self.audience: dict[ChannelId, set[str]] = {}
         self.joined_seqs: dict[tuple[ChannelId, str], int] = {}
+        self.hidden_seqs: dict[tuple[ChannelId, str], int] = {}
         # Users who were added with a conversation, one command at a time.
         self.added: dict[ChannelId, set[str]] = {}
         self.copies: list[commands.Command] = []
@@ -695,6 +697,8 @@ class ChannelEnvironment:
     def _reached(self, reach: ThreadReach) -> frozenset[str]:
         channel, limit_seq = reach.parent, reach.joined_before_seq or 1 << 62
         members = (uid for uid in self.audience.get(channel, ()) if self.joined_seqs[channel, uid] < limit_seq)
+        if reach.root_seq:
+            members = (uid for uid in members if self.hidden_seqs[channel, uid] < reach.root_seq)
         return frozenset([*members, *implicit_members(channel)]).difference(reach.hidden_uids)
 
     def seen(self, effects: list[Effect]) -> list[EffectTuple]:
@@ -721,8 +725,13 @@ class ChannelEnvironment:
                     before -= removed
                     before |= set(effect.added)
                     self.joined_seqs |= {(channel, uid): effect.last_seq for uid in effect.added}
+                    for uid in effect.added:
+                        row = self.state.user(channel_part(channel), uid)
+                        self.hidden_seqs[channel, uid] = 0 if row is None else row.hidden_seq
                     if effect.added or removed:
                         seen.append(("members", channel, frozenset(effect.added), removed))
+                case HistoryHidden():
+                    self.hidden_seqs[effect.channel, effect.uid] = effect.seq
                 case BlocksChanged():
                     seen.append(("blocks", effect.uid))
                 case SessionStarted():

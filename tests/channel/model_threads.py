@@ -11,20 +11,20 @@ class Threads(Calls):
     """A thread is a channel of the model whose `home` is another one."""
 
     def is_left_out(self, channel: Channel, uid: str) -> bool:
-        """Whether a member gets no replies in a thread. An import that hides a group's root has no effect on pushes."""
+        """Whether a member gets no replies in a thread."""
         home = self.home(channel)
         if home is channel:
             return False
         if home.id.type == PERSON:
             return self.unseen_upto(channel, uid) == EVERYTHING
-        return "history_from_joining" in home.rules and home.before_membership[uid][False] >= self.root_seq(channel)
+        joined = home.before_membership[uid][False] if "history_from_joining" in home.rules else 0
+        hidden = home.conversations[uid].hidden if uid in home.conversations else 0
+        return 0 < self.root_seq(channel) <= max(joined, hidden)
 
     def takes_reply(self, thread: Channel, command: commands.SendMessage, *, was_member: bool) -> bool:
         if command.is_cmd or command.recipients is not None or not self.root_seq(thread):
             return False
-        home = self.home(thread)
-        is_limited = home.id.type == PERSON or "history_from_joining" in home.rules
-        is_judged = is_limited and not (command.trusted or was_member)
+        is_judged = not (command.trusted or was_member)
         return not is_judged or self.unseen_upto(thread, command.from_uid) != EVERYTHING
 
     def note_reply(self, thread: Channel, reply: Message) -> None:

@@ -90,6 +90,14 @@ async def test_events_name_the_stored_thread_and_its_chat_as_they_would_without_
         assert event["thread_root_message_id"] == root_id
 
 
+async def test_offline_events_omit_a_member_from_whom_an_import_has_hidden_the_root(site: Site) -> None:
+    await site.set(webhook_events=EVENTS, api_version=3)
+    thread = await root(site)
+    await site.api.post("/import/chats", GROUP | {"chats": [{"uid": "b", "deleted_seq": 1}], "hide_deleted": True})
+    await reply(site, thread)
+    assert await offline(site) == [(1, ["c"])]
+
+
 async def test_only_followers_get_offline_events_also_for_typing_and_unacknowledged_replies(site: Site) -> None:
     thread = await root(site)
     await reply(site, thread)

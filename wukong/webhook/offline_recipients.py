@@ -34,7 +34,7 @@ def read_recipients(state: State, record: WebhookRecord, start: str) -> MemberPa
             return MemberPage([], [])
         if names_only_followers(state.settings):
             page = _filter(page, set(followers_among(state, thread, message, page.uids)).__contains__)
-        return _readers_of(state, thread.parent, root_seq_of(state, thread, head), page)
+        return _readers_of(state, thread.parent, root_seq_of(state, thread, head), page, is_root=True)
     if message.setting & SETTING_STREAM and message.message_seq and not is_cmd:
         # The event of a bot's answer has the members at its end, who may have joined or been forgotten since it began.
         return _readers_of(state, channel, message.message_seq, page)
@@ -53,11 +53,11 @@ def followers_among(state: State, thread: Thread, reply: Message, uids: list[str
     ]
 
 
-def _readers_of(state: State, channel: ChannelId, seq: int, page: MemberPage) -> MemberPage:
-    """A page without the users for whom a message does not exist."""
+def _readers_of(state: State, channel: ChannelId, seq: int, page: MemberPage, *, is_root: bool = False) -> MemberPage:
+    """A page without the users for whom a message does not exist. An import may have hidden a root from anybody."""
     if (head := state.peek_head(channel_part(channel))) is None:
         return page
-    doubtful = page.uids if head.limits_history else implicit_members(channel)
+    doubtful = page.uids if is_root or head.limits_history else implicit_members(channel)
     hidden = {uid for uid in doubtful if visibility_of(state, channel, uid, head=head).first_seq > seq}
     return _filter(page, lambda uid: uid not in hidden) if hidden else page
 

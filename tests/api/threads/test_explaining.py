@@ -56,6 +56,14 @@ async def test_a_member_who_cannot_see_the_root_gets_no_reply(api):
     assert await verdict(api, thread, 1) == (None, "root_hidden", None)
 
 
+async def test_a_member_from_whom_an_import_has_hidden_the_root_gets_no_reply(api):
+    await create_group(api, "a", "b")
+    thread = await new_root(api)
+    await api.post("/import/chats", GROUP | {"chats": [{"uid": "b", "deleted_seq": 1}], "hide_deleted": True})
+    await reply(api, thread)
+    assert await verdict(api, thread, 1) == (None, "root_hidden", None)
+
+
 async def test_a_thread_of_a_one_to_one_chat_has_its_two_users(api):
     thread = await new_root(api, {"channel_id": "b", "channel_type": 1})
     await reply(api, thread)

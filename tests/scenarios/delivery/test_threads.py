@@ -101,6 +101,27 @@ async def test_a_member_who_has_joined_after_a_hidden_root_gets_nothing_of_its_t
     assert [events(each) for each in everybody] == [names * 2 for names in seen]
 
 
+async def test_a_member_from_whom_an_import_has_hidden_a_root_gets_nothing_of_its_thread(
+    api: Api, clients: Clients
+) -> None:
+    alice, bob, carol, dave, group = map(unique, ("alice", "bob", "carol", "dave", "g"))
+    await api.create(group, [alice, bob, carol])
+    old, new = [thread_id(group, GROUP, (await api.send(alice, group, b"root"))["message_id"]) for _ in range(2)]
+    member, online_at_import, online_at_joining = await clients.connect_all([bob, carol, dave])
+    chats = [{"uid": uid, "deleted_seq": 1} for uid in (carol, dave)]
+    await api.post("/import/chats", {"channel_id": group, "channel_type": GROUP, "chats": chats, "hide_deleted": True})
+    await api.add(group, [dave])
+    everybody = [member, online_at_import, online_at_joining, await clients.connect(carol)]
+    assert all([await switch_hints(client) for client in everybody])
+    assert await reply(online_at_import, old) == ReasonCode.CHANNEL_NOT_EXIST
+    for thread in (old, new):
+        await stream_and_edit(api, alice, thread)
+    await fence(api, everybody)
+    seen = [[old, new], [new], [new], [new]]
+    assert [[name for name, _ in replies(each)] for each in everybody] == seen
+    assert [events(each) for each in everybody] == [names * 2 for names in seen]
+
+
 async def test_a_reply_is_refused_if_the_stored_id_of_its_thread_would_be_too_long(api: Api, clients: Clients) -> None:
     alice, bob = unique("a" * 26_000), unique("bob")
     sender = await clients.connect(alice)
@@ -108,3 +129,15 @@ async def test_a_reply_is_refused_if_the_stored_id_of_its_thread_would_be_too_lo
     assert await reply(sender, thread) == ReasonCode.CHANNEL_ID_ERROR
     with pytest.raises(ApiError, match="an id is too long"):
         await api.send(alice, thread, b"hi", kind=THREAD)
+
+
+async def test_explain_says_that_the_id_of_a_thread_is_too_long_under_each_of_its_names(api: Api) -> None:
+    alice, bob = unique("a" * 26_000), unique("bob")
+    root_id = (await api.send(alice, bob, b"root", kind=PERSON))["message_id"]
+    for name in (
+        {"channel_id": bob, "channel_type": PERSON, "login_uid": alice, "thread_root_message_id": root_id},
+        {"channel_id": thread_id(bob, PERSON, root_id), "channel_type": THREAD, "login_uid": alice},
+        {"channel_id": thread_id(f"{alice}@{bob}", PERSON, root_id), "channel_type": THREAD},
+    ):
+        with pytest.raises(ApiError, match="an id is too long"):
+            await api.get("/message/explain", **name, message_seq=1)

@@ -27,7 +27,7 @@ class UserFacts(msgspec.Struct, kw_only=True):
     no_member        no membership is known: never a member, or a membership that was discarded
     pushed           a node pushed the message to the user; their membership at that time was discarded
     not_kept         the message is not stored, so the members at that time are unknown
-    root_hidden      a member, but the chat's rules or a forgetting now hide the root of the reply's thread from them
+    root_hidden      a member, but the chat's rules, a forgetting or an import now hide the reply's root from them
     system_account   the system account, which gets no pushes
 
     A membership that has ended is kept while commands of its time are unacknowledged or webhook records wait, and then

@@ -108,7 +108,8 @@ def explain_recipient(
 ) -> Verdict:
     """Decide for /message/explain whether a user was a recipient and why, from stored state and any node's pushes."""
     verdict = _explain_by_state(state, context, uid, row)
-    if verdict.recipient and not was_pushed and _is_root_hidden(state, context, uid):
+    is_hidden = context.thread and (_is_root_hidden(state, context, uid) or is_hidden_by_import(state, context, row))
+    if verdict.recipient and not was_pushed and is_hidden:
         # Only the present rules are known.
         return verdict._replace(recipient=None, why="root_hidden")
     if was_pushed and verdict.recipient is None:

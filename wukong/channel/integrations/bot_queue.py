@@ -99,10 +99,11 @@ def _reached_bots(state: State, reach: ThreadReach, reply: Message) -> list[str]
     """The bots of a thread's parent for which the thread exists, without the sender of a reply."""
     part = channel_part(reach.parent)
     uids = [uid for uid in recipient_bots(state, reach.parent, part, reply) if uid not in reach.hidden_uids]
-    if not reach.joined_before_seq:
+    if not reach.root_seq:
         return uids
-    rows = ((uid, state.user(part, uid)) for uid in uids)
-    return [uid for uid, row in rows if row is not None and row.intervals[-1].from_seq < reach.joined_before_seq]
+    rows = ((uid, row) for uid in uids if (row := state.user(part, uid)) and row.hidden_seq < reach.root_seq)
+    limit_seq = reach.joined_before_seq
+    return [uid for uid, row in rows if not limit_seq or row.intervals[-1].from_seq < limit_seq]
 
 
 def _count_bot_message(state: State, part: bytes, from_uid: str) -> bool:

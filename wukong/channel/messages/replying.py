@@ -23,7 +23,7 @@ def reach_of(state: State, thread: Thread, parent: Head, root_seq: int) -> Threa
     """The members of the parent for whom a thread exists, because its root does."""
     channel = thread.parent
     if channel.type != PERSON:
-        return ThreadReach(channel, root_seq if parent.limits_history else 0)
+        return ThreadReach(channel, root_seq if parent.limits_history else 0, root_seq=root_seq)
     hidden = (uid for uid in implicit_members(channel) if visibility_of(state, channel, uid).first_seq > root_seq)
     return ThreadReach(channel, 0, tuple(hidden))
 
@@ -36,11 +36,10 @@ def admit_reply(
     was_member: the reply is a bot's answer, and the thread existed for the bot when it got the question."""
     if parent is None or not root_seq or command.is_cmd or command.recipients is not None:
         return None
-    reach = reach_of(state, thread, parent, root_seq)
-    may_be_hidden = (reach.joined_before_seq or reach.hidden_uids) and not (command.trusted or was_member)
-    if may_be_hidden and visibility_of(state, thread.parent, command.from_uid).first_seq > root_seq:
+    is_judged = not (command.trusted or was_member)
+    if is_judged and visibility_of(state, thread.parent, command.from_uid, head=parent).first_seq > root_seq:
         return None
-    return reach
+    return reach_of(state, thread, parent, root_seq)
 
 
 def index_reply(

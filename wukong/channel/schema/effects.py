@@ -102,6 +102,8 @@ class ThreadReach(msgspec.Struct, frozen=True, gc=False):
     joined_before_seq: int = 0
     """If set, only the members who have joined before this message of the parent."""
     hidden_uids: tuple[str, ...] = ()
+    root_seq: int = 0
+    """In a group: members from whom an import has hidden this message are left out."""
 
 
 class FanOut(msgspec.Struct, frozen=True, gc=False):
@@ -156,6 +158,14 @@ class MembersChanged(msgspec.Struct, frozen=True, gc=False):
     """All other members have left as well."""
     last_seq: int = 0
     """The channel's last message before the users were added."""
+
+
+class HistoryHidden(msgspec.Struct, frozen=True, gc=False):
+    """Effect: an import has hidden a channel's messages up to a seq from a member, and with them their threads."""
+
+    channel: ChannelId
+    uid: str
+    seq: int
 
 
 class ChatChanged(msgspec.Struct, frozen=True, gc=False):
@@ -338,6 +348,7 @@ Effect = (
     FanOut
     | EventPush
     | MembersChanged
+    | HistoryHidden
     | ChatChanged
     | BlocksChanged
     | SessionStarted
