@@ -423,3 +423,15 @@ async def test_threads_are_copied_in_order_and_those_without_a_root_are_reported
     assert [each["channel_id"] for each in report["channels"] if each["fault"]] == [lost.id]
     listed = await target.api.post("/user/call", {"uid": "alice", "call": "threads", "body": LUNCH})
     assert [int(each["root_message_id"]) for each in listed["threads"]] == order[::-1]
+
+
+async def test_a_thread_whose_id_is_too_long_is_reported_and_its_chat_is_copied(target: Target, tmp_path: Path) -> None:
+    rows, chat = sample_rows(), ChannelId(2, "g" * 25_000)
+    add_log(rows, 2, chat.id, message_id=900)
+    add_log(rows, 13, Thread(chat, 900).id, message_id=901)
+    options = write_export(tmp_path / "export", rows)
+    for run_options in (["--dry-run"], []):
+        report = await target.report(*options, *run_options, differs=True)
+        found = [(each["channel_id"], each["what"]) for each in report["differences"]]
+        assert found == [(Thread(chat, 900).id, "not copied: no channel can have this id")]
+    assert [each["new"]["messages"] for each in report["channels"] if each["channel_id"] == chat.id] == [1]
