@@ -7,12 +7,11 @@
 import { useMemo, useSyncExternalStore } from "react";
 import { CHAT_SWITCHES, type ChatSwitches } from "./client/answers.js";
 import { PERSON } from "./client/channel.js";
-import type { Chat } from "./client/chats/chat.js";
+import type { Chat, Thread } from "./client/chats/chat.js";
 import { readRules } from "./client/chats/rules.js";
 import { getSwitches } from "./client/chats/switches.js";
 import type { WukongClient } from "./client/client.js";
 import type { Profile } from "./client/profiles.js";
-import type { Thread } from "./client/threads/thread.js";
 
 // The fields that snapshots copy, with their values on a server and during hydration. By then the browser's client may
 // have its chats, but the first render has to equal the server's.

@@ -2,7 +2,6 @@
 /** Messages as programs see them, and their conversion from the server's rows. */
 import type { MessageShape } from "./answers.js";
 import { type CheckedContent, type Reply } from "./content.js";
-import type { ThreadSummary } from "./threads/summaries.js";
 /** A message never changes: an edit, a reaction or the next part of a stream replaces it by a new object. */
 export interface Message extends CheckedContent {
     /** Identifies the message in its chat, and stays when it is stored. Use it as the key in lists. */
@@ -65,6 +64,20 @@ export interface Message extends CheckedContent {
     readonly isCut?: boolean;
     /** The summary of the replies to this message. Only the `messages` of a chat have it, from the first reply on. */
     readonly thread?: ThreadSummary;
+}
+/** What a chat shows of a thread under its root. */
+export interface ThreadSummary {
+    /** The number of replies, including recalled ones. */
+    readonly replyCount: number;
+    /** The uids of up to three users who have replied lately, the latest first. */
+    readonly repliers: readonly string[];
+    /** The time of the last reply, in unix seconds. */
+    readonly timestamp: number;
+    readonly isFollowing: boolean;
+    /** The number of unread replies. Only followers have any. */
+    readonly unread: number;
+    /** Whether an unread reply mentions the user. */
+    readonly isMentioned: boolean;
 }
 type RequiredField = "messageId" | "messageSeq" | "clientMsgNo" | "channelId" | "channelType" | "fromUid" | "timestamp";
 /** What one source knows about a message. */

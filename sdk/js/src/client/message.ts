@@ -2,7 +2,6 @@
 import type { MessageShape } from "./answers.js";
 import { type CheckedContent, checkContent, checkReply, type Reply } from "./content.js";
 import { decode, decodeText } from "./payload.js";
-import type { ThreadSummary } from "./threads/summaries.js";
 
 /** A message never changes: an edit, a reaction or the next part of a stream replaces it by a new object. */
 export interface Message extends CheckedContent {
@@ -80,6 +79,21 @@ export interface Message extends CheckedContent {
   readonly seen?: { readonly seq: number | undefined; readonly timestamp: number | undefined };
   /** @internal A command of a client, which has a seq in its chat but is not shown. */
   readonly isCommand?: boolean;
+}
+
+/** What a chat shows of a thread under its root. */
+export interface ThreadSummary {
+  /** The number of replies, including recalled ones. */
+  readonly replyCount: number;
+  /** The uids of up to three users who have replied lately, the latest first. */
+  readonly repliers: readonly string[];
+  /** The time of the last reply, in unix seconds. */
+  readonly timestamp: number;
+  readonly isFollowing: boolean;
+  /** The number of unread replies. Only followers have any. */
+  readonly unread: number;
+  /** Whether an unread reply mentions the user. */
+  readonly isMentioned: boolean;
 }
 
 type RequiredField = "messageId" | "messageSeq" | "clientMsgNo" | "channelId" | "channelType" | "fromUid" | "timestamp";

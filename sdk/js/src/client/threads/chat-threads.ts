@@ -6,16 +6,17 @@
  */
 import type { Entry, HistoryAnswer, ThreadShape } from "../answers.js";
 import type { BodyInChat } from "../calls.js";
-import type { Chat, ChatContext } from "../chats/chat.js";
-import type { ChangedEntry } from "../chats/own-changes.js";
+import type { ChatReader } from "../chats/chat-reader.js";
+import type { ChangedEntry, OwnChanges } from "../chats/own-changes.js";
+import type { ReadPlan } from "../chats/read-plan.js";
 import type { Hint } from "../chats/reads.js";
 import { mayMention } from "../content.js";
-import { isLaterId, type Message } from "../message.js";
+import { isLaterId, type Message, type ThreadSummary } from "../message.js";
 import { coalesce, tick } from "../util.js";
 import { ReplyLog } from "./reply-log.js";
 import { ReplyUpdates } from "./reply-updates.js";
-import { type Known, Summaries, type ThreadSummary, toSummary } from "./summaries.js";
-import type { Thread } from "./thread.js";
+import { type Known, Summaries, toSummary } from "./summaries.js";
+import type { ParentChat, ThreadsContext } from "./thread-context.js";
 import { THREAD, toMessage, toThreadId } from "./thread-ids.js";
 
 const PAGE_COUNT = 100;
@@ -24,36 +25,27 @@ const UNREAD_LIMIT_COUNT = 100;
 /** As for pins and the originals of quotes. */
 const ROOT_BYTES = 8 * 1024;
 
-/** A thread in a list. It never changes: the next list has a new one. */
-export interface ThreadRow extends ThreadSummary {
-  readonly thread: Thread;
-  /** The message that the thread answers, unless it is deleted or hidden. It has `isCut` if it has over 8 KiB. */
-  readonly root: Message | undefined;
+/** What the threads of a chat need of one that is in use. */
+interface ActiveThread {
+  readonly rootId: string;
+  readonly changes: OwnChanges;
+  readonly plan: ReadPlan;
+  readonly reader: ChatReader;
+  readonly isOpen: boolean;
+  onMessage(message: Message, certainty: "fact"): void;
+  onHint(hint: Hint, seq: number): Promise<void>;
+  onSummaryRead(): void;
+  markStale(): void;
 }
 
-export interface ThreadPage {
-  /** Up to 20 threads, beginning with the one that has the latest reply. */
-  threads: ThreadRow[];
-  /** The cursor of the next page; empty after the last one. A page with a cursor can be short or empty. */
-  next: string;
-}
+type Row<Thread> = ThreadSummary & { thread: Thread; root: Message | undefined };
 
-export interface ThreadFilters {
-  /** Only the threads that the user follows. */
-  following?: boolean | undefined;
-  /** Only those with unread replies. */
-  unread?: boolean | undefined;
-  /** `next` of the previous page. */
-  cursor?: string | undefined;
-}
-
-/** @internal */
-export class ChatThreads {
+export class ChatThreads<Thread extends ActiveThread> {
   readonly summaries = new Summaries();
   readonly log: ReplyLog;
   readonly updates: ReplyUpdates;
-  #chat: Chat;
-  #context: ChatContext;
+  #chat: ParentChat;
+  #context: ThreadsContext;
   /** By the id of its root, each thread that is open, has messages, or shows changes of the user. */
   #active = new Map<string, Thread>();
   #changes = new Map<string, ChangedEntry | undefined>();
@@ -65,7 +57,7 @@ export class ChatThreads {
   #roots = new WeakMap<object, Message>();
   #withSummaries = new WeakMap<Message, Message>();
 
-  constructor(chat: Chat, context: ChatContext) {
+  constructor(chat: ParentChat, context: ThreadsContext) {
     this.#chat = chat;
     this.#context = context;
     this.updates = new ReplyUpdates(chat, context);
@@ -89,7 +81,7 @@ export class ChatThreads {
   }
 
   thread(rootId: string): Thread {
-    return this.#context.list.peek(toThreadId(this.#chat, rootId), THREAD) as Thread;
+    return this.#context.list.peek(toThreadId(this.#chat, rootId), THREAD) as unknown as Thread;
   }
 
   // -- the screen
@@ -134,7 +126,7 @@ export class ChatThreads {
     return root && view.isShown(root) ? view.show(root) : undefined;
   }
 
-  get unread(): ThreadRow[] {
+  get unread(): Row<Thread>[] {
     return this.#chat.isListed
       ? this.summaries.all.flatMap(([rootId]) => {
           const summary = this.findSummary(rootId);
@@ -143,7 +135,7 @@ export class ChatThreads {
       : [];
   }
 
-  async list({ following, unread, cursor }: ThreadFilters): Promise<ThreadPage> {
+  async list({ following, unread, cursor }: BodyInChat<"threads">): Promise<{ threads: Row<Thread>[]; next: string }> {
     const body = this.#chat.toBody<"threads">({ following, unread, cursor, preview_bytes: ROOT_BYTES });
     const { threads, next } = await this.#context.calls.call("threads", body);
     const rows = threads.map((shape) => {

@@ -7,12 +7,12 @@
  */
 import type { Entry } from "../answers.js";
 import { lastOf } from "../arrays.js";
-import type { Chat, ChatContext } from "../chats/chat.js";
 import { writeReplyPosition } from "../chats/positions.js";
 import { BackendError, isNotAccessible } from "../errors.js";
 import { isLaterId, type Message, pickLaterId } from "../message.js";
 import { coalesce, dropOldest } from "../util.js";
 import type { ReplyUpdates } from "./reply-updates.js";
+import type { ParentChat, ThreadsContext } from "./thread-context.js";
 import { THREAD, toMessage, toThreadId } from "./thread-ids.js";
 
 const PAGE_COUNT = 100;
@@ -23,10 +23,9 @@ const LACKS_REPLIES =
   "missed replies in threads are skipped, because the backend does not forward the call replies: " +
   "forward it to POST /user/call, and list it in the calls of the response to session";
 
-/** @internal */
 export class ReplyLog {
-  #chat: Chat;
-  #context: ChatContext;
+  #chat: ParentChat;
+  #context: ThreadsContext;
   #updates: ReplyUpdates;
   /** Undefined until a reply has moved it from the program's start. */
   #position: string | undefined;
@@ -40,7 +39,7 @@ export class ReplyLog {
   /** The backlog still lacks the unread replies of the option `start`. */
   #lacksUnread = false;
 
-  constructor(chat: Chat, context: ChatContext, updates: ReplyUpdates) {
+  constructor(chat: ParentChat, context: ThreadsContext, updates: ReplyUpdates) {
     this.#chat = chat;
     this.#context = context;
     this.#updates = updates;
@@ -76,7 +75,7 @@ export class ReplyLog {
 
   /** Whether the server may have replies that come before the next push. */
   get #mayLack(): boolean {
-    return this.#lacksKnown || !this.#context.list.entries.hasMissedNoReplies(this.#chat);
+    return this.#lacksKnown || !this.#chat.hasMissedNoReplies;
   }
 
   get #hasWork(): boolean {

@@ -1,8 +1,8 @@
 /** The event "update" for the replies that the program has got, whose threads keep no messages while they are closed. */
 import type { Entry } from "../answers.js";
-import type { Chat, ChatContext } from "../chats/chat.js";
 import type { Message } from "../message.js";
 import { dropOldest } from "../util.js";
+import type { ParentChat, ThreadsContext } from "./thread-context.js";
 import { THREAD, toMessage } from "./thread-ids.js";
 
 /** As many as a chat keeps of its own messages. */
@@ -11,10 +11,9 @@ const SEQS_LIMIT_COUNT = 100;
 
 type Heard = Pick<Message, "channelId" | "messageSeq" | "version" | "isStreaming">;
 
-/** @internal */
 export class ReplyUpdates {
-  #chat: Chat;
-  #context: ChatContext;
+  #chat: ParentChat;
+  #context: ThreadsContext;
   /** By the id of a reply, the state that the program has. */
   #heard = new Map<string, Heard>();
   /** The replies have all changes up to this number. Undefined until the first entry. */
@@ -23,7 +22,7 @@ export class ReplyUpdates {
   #mayHaveChanges = false;
   #mayHaveEnded = false;
 
-  constructor(chat: Chat, context: ChatContext) {
+  constructor(chat: ParentChat, context: ThreadsContext) {
     this.#chat = chat;
     this.#context = context;
   }

@@ -6,29 +6,14 @@
  */
 import type { ThreadShape } from "../answers.js";
 import type { ChangedEntry } from "../chats/own-changes.js";
-import { isLaterId, type Message } from "../message.js";
+import { isLaterId, type Message, type ThreadSummary } from "../message.js";
 import { tick } from "../util.js";
 
 const REPLIERS_LIMIT_COUNT = 3;
 /** The summaries that a chat keeps beside those that the program needs. */
 const SPARE_LIMIT_COUNT = 1_000;
 
-/** What a chat shows of a thread under its root. */
-export interface ThreadSummary {
-  /** The number of replies, including recalled ones. */
-  readonly replyCount: number;
-  /** The uids of up to three users who have replied lately, the latest first. */
-  readonly repliers: readonly string[];
-  /** The time of the last reply, in unix seconds. */
-  readonly timestamp: number;
-  readonly isFollowing: boolean;
-  /** The number of unread replies. Only followers have any. */
-  readonly unread: number;
-  /** Whether an unread reply mentions the user. */
-  readonly isMentioned: boolean;
-}
-
-/** @internal The times are those of `tick`. */
+/** The times are those of `tick`. */
 export interface Known {
   /** Undefined if the root has no replies. */
   shape?: ThreadShape | undefined;
@@ -42,7 +27,6 @@ export interface Known {
   pushedId?: string;
 }
 
-/** @internal */
 export class Summaries {
   /** Answers to earlier requests may be out of date in any thread. */
   staleAt = 0;
@@ -159,13 +143,13 @@ function addReply(shape: ThreadShape | undefined, rootId: string, reply: Message
   };
 }
 
-/** @internal Returns the read position as it will be after the user's changes. A new follower has read all replies. */
+/** Returns the read position as it will be after the user's changes. A new follower has read all replies. */
 export function findReadSeq(shape: ThreadShape, changes: ChangedEntry = {}): number {
   const staysFollower = shape.following && changes.following !== false;
   return staysFollower ? Math.max(shape.read_seq, changes.read_seq ?? 0) : shape.last_reply_seq;
 }
 
-/** @internal Returns the summary as it will be after the user's changes. */
+/** Returns the summary as it will be after the user's changes. */
 export function toSummary(shape: ThreadShape, changes?: ChangedEntry): ThreadSummary {
   const readSeq = findReadSeq(shape, changes);
   return {

@@ -4,34 +4,28 @@
  * It has messages only while it is open, and emits no event "message", which the chat's ReplyLog does for all threads.
  * So a thread that the program has merely heard costs no memory, no position and no call.
  */
-import type { ChatFields } from "../answers.js";
-import { Chat, type ChatContext } from "../chats/chat.js";
+import type { ChatFields, ThreadShape } from "../answers.js";
+import { Chat, type ChatContext, type Thread } from "../chats/chat.js";
 import { ChatEntry } from "../chats/chat-entry.js";
 import type { Certainty } from "../chats/message-store.js";
-import { type Message, withStoredTime } from "../message.js";
+import { type Message, type ThreadSummary, withStoredTime } from "../message.js";
 import type { Change } from "../outbox/action.js";
-import { findReadSeq, type ThreadSummary } from "./summaries.js";
+import { findReadSeq } from "./summaries.js";
 import { THREAD, toThreadId } from "./thread-ids.js";
 
-/** The replies to one message of a chat. It has the properties and methods of a chat, except those for the list. */
-export class Thread extends Chat {
-  /** The chat that contains the root. */
+export class ThreadChat extends Chat implements Thread {
   declare readonly parent: Chat;
-  /** The `messageId` of the message that the thread answers. */
   readonly rootId: string;
 
-  /** @internal */
   constructor(context: ChatContext, parent: Chat, rootId: string) {
     super({ ...context, hasListeners: () => false }, toThreadId(parent, rootId), THREAD, parent);
     this.rootId = rootId;
   }
 
-  /** The message that the thread answers. Undefined while it loads, and if it is deleted or hidden. */
   get root(): Message | undefined {
     return this.parent.threads.findRoot(this.rootId);
   }
 
-  /** Undefined until the first reply. It is up to date while the thread is open, or its chat shows the root. */
   get summary(): ThreadSummary | undefined {
     return this.parent.threads.findSummary(this.rootId);
   }
@@ -44,7 +38,6 @@ export class Thread extends Chat {
     return Boolean(this.summary?.isMentioned);
   }
 
-  /** Makes the user a follower, for whom later replies are unread. Replying and being mentioned do that too. */
   follow(): Promise<void> {
     return this.change({ name: "follow", body: {} });
   }
@@ -58,43 +51,35 @@ export class Thread extends Chat {
 
   // -- for the other modules
 
-  /** @internal */
   override get fields(): ChatFields {
     return { ...this.parent.fields, thread_root_message_id: this.rootId };
   }
 
-  /** @internal */
   override get isListed(): boolean {
     return false;
   }
 
-  /** @internal */
   override get lacksEntry(): boolean {
     return !this.parent.threads.isCurrent(this.rootId);
   }
 
-  /** @internal */
   override createEntry(): ChatEntry {
     return new ThreadEntry(this);
   }
 
-  /** @internal */
   override onRendered(): void {
     this.parent.threads.track(this);
   }
 
-  /** @internal */
   override async sync(): Promise<void> {
     await this.syncEntry();
     await this.reader.sync();
   }
 
-  /** @internal */
   override async syncEntry(): Promise<void> {
     await this.parent.threads.syncSummaries();
   }
 
-  /** @internal */
   override async readResult(change: Change): Promise<void> {
     if (!change.body.message_id) {
       this.parent.threads.summaries.markStale(this.rootId);
@@ -102,7 +87,6 @@ export class Thread extends Chat {
     await (change.body.message_id ? super.readResult(change) : this.parent.threads.sync());
   }
 
-  /** @internal Notes what may have changed without a hint. */
   markStale(): void {
     const { doubted } = this.store.checkpoint;
     this.keys.refresh();
@@ -113,7 +97,6 @@ export class Thread extends Chat {
     }
   }
 
-  /** @internal The summary is current, so it has the user's changes and says where the thread begins and ends. */
   onSummaryRead(): void {
     const { plan, store } = this;
     const { last_reply_seq: lastSeq = 0, reply_count: count = 0 } = findShape(this) ?? {};
@@ -126,7 +109,6 @@ export class Thread extends Chat {
     }
   }
 
-  /** @internal */
   override onClosed(): void {
     this.store.forgetAhead();
     this.plan.reset(0);
@@ -135,14 +117,12 @@ export class Thread extends Chat {
     super.onClosed();
   }
 
-  /** @internal */
   override onMessage(message: Message, certainty: Certainty): void {
     if (this.isOpen && message.messageSeq > 0) {
       super.onMessage(message, certainty);
     }
   }
 
-  /** @internal */
   override onAcknowledged(own: Message, isConfirmed: boolean | undefined): void {
     const { threads } = this.parent;
     if (!own.isOfOtherTab) {
@@ -157,7 +137,6 @@ export class Thread extends Chat {
     }
   }
 
-  /** @internal */
   override emit(name: "message" | "update", message: Message): void {
     if (name === "update") {
       this.parent.threads.updates.report(this.view.show(message));
@@ -165,7 +144,7 @@ export class Thread extends Chat {
   }
 }
 
-function findShape({ parent, rootId }: Thread) {
+function findShape({ parent, rootId }: Thread): ThreadShape | undefined {
   return parent.threads.summaries.find(rootId)?.shape;
 }
 
