@@ -30,6 +30,7 @@ from wukong.client import (
     connect,
     sign_token,
     sync,
+    thread_channel,
 )
 from wukong.client.catch_up import changes, chat_list, recovery, replies
 
@@ -72,6 +73,8 @@ class User:
         self.due_commands, self.commands, self.commands_of_run = set(), set(), []
         # Those from before a run with start="now". If it ends before it has acknowledged them, the next run gets them.
         self.old_commands = set()
+        # By id: the text of each reply as the program has it, and the edits that its present run must receive.
+        self.texts, self.due_texts, self.early_edits = {}, {}, []
         self.client = self.reader = None
         self.first_start, self.has_missed_rollback = None, False
         self.saved = {"positions": {}}
@@ -91,7 +94,13 @@ class User:
                 if self.start == "now" or command not in self.old_commands:
                     self.commands.add(command)
                 self.commands_of_run.append(command)
+            elif message.is_change:
+                key = message.channel_id, message.channel_type, REPLIES
+                if message.message_id in self.required[key].difference(self.received[key]):
+                    self.early_edits.append(message)
+                self.texts[message.message_id] = message.text
             elif message.thread_root_message_id:
+                self.texts[message.message_id] = message.text
                 self.received[message.channel_id, message.channel_type, REPLIES].append(message.message_id)
             else:
                 self.received[message.channel_id, message.channel_type].append(message.message_id)
@@ -118,6 +127,7 @@ class User:
             self.uid,
             token=sign_token(SECRET, self.uid),
             calls=self.calls,
+            edits=self.calls,
             sync=provider,
             commands=provider,
             start=start,
@@ -135,11 +145,14 @@ class User:
             self.is_reading.set()
             await self.reader
             self.saved = {"positions": self.client.positions, "epoch": self.client.epoch}
-            self.client, self.has_missed_rollback = None, False
+            self.client, self.has_missed_rollback, self.due_texts = None, False, {}
 
     def missing(self):
         chats = {chat: rest for chat, ids in self.required.items() if (rest := ids.difference(self.received[chat]))}
-        return chats or self.due_commands - self.commands
+        if self.calls and len(self.required) > chat_list.NEWEST_LIMIT_COUNT:
+            # The list may omit a chat that is read, so the program gets only its replies.
+            chats = {chat: ids for chat, ids in chats.items() if max(ids) > self.read_ids.get(chat, 0)}
+        return chats or self.due_commands - self.commands or self.due_texts.items() - self.texts.items()
 
     async def check(self):
         await self.resume()
@@ -147,6 +160,7 @@ class User:
             await until(lambda: self.client.error or (self.client.state is State.SYNCED and not self.missing()))
         assert self.client.error is None
         assert not self.missing(), f"{self} has missed {self.missing()}"
+        assert not self.early_edits, f"{self} has edits that came before their replies"
         assert self.commands <= self.due_commands, f"{self} has commands from before its start"
         for sender in {sender for sender, _ in self.commands}:
             commands = [each for each in self.commands_of_run if each[0] == sender]
@@ -170,6 +184,8 @@ class Site:
         self.denied = defaultdict(set)
         # The ids of each chat's messages. A one-to-one chat has the key (sender, PERSON, uid).
         self.roots = defaultdict(list)
+        # The ids of the root and of each reply that x has sent to a group.
+        self.replies = defaultdict(list)
 
     def set_members(self, chat, users):
         for user in self.members[chat] - users:
@@ -198,8 +214,22 @@ class Site:
 
     async def send_replies(self, user, chat, count=5):
         roots = self.random.choices(self.roots[chat], k=count) if self.roots[chat] else []
-        for sent in await asyncio.gather(*(self.store(*chat, "x", root_id) for root_id in roots)):
+        stored = await asyncio.gather(*(self.store(*chat, "x", root_id) for root_id in roots))
+        for root_id, sent in zip(roots, stored, strict=True):
             self.expect(self.members[chat], (*chat, REPLIES), sent)
+            self.replies[chat].append((root_id, sent.message_id))
+
+    async def edit_replies(self, user, chat):
+        chat = self.random.choice([each for each in self.members if self.replies[each]] or [chat])
+        for root_id, reply_id in self.random.choices(self.replies[chat], k=4) if self.replies[chat] else []:
+            text = uuid.uuid4().hex
+            await retry(self.admin.edit_message, "x", *thread_channel(*chat, root_id), reply_id, text)
+            for each in self.users:
+                each.due_texts.pop(reply_id, None)
+                # A rollback can go unnoticed if later edits reuse the numbers of the lost ones.
+                is_following = each.calls and each.client is not None and not each.has_missed_rollback
+                if is_following and each in self.members[chat] and reply_id in each.required[*chat, REPLIES]:
+                    each.due_texts[reply_id] = text
 
     async def send_directly(self, user, chat):
         sender = self.random.choice(["", "x", "y"])
@@ -294,7 +324,7 @@ class Site:
         await self.disconnect_all()
         await self.nodes[0].take_snapshot()
         stored_ids = {each for user in self.users for ids in user.allowed.values() for each in ids}
-        self.snapshot = stored_ids, dict(self.members), dict(self.denied), deepcopy(self.roots)
+        self.snapshot = stored_ids, dict(self.members), dict(self.denied), deepcopy((self.roots, self.replies))
         for user in self.random.sample(self.users, 2):
             await user.resume()
 
@@ -306,11 +336,12 @@ class Site:
                 await user.client.wait_for(State.CONNECTING)
                 user.has_missed_rollback = True
         await self.nodes[0].roll_back(raises_epoch=self.random.random() < 0.3)
-        stored_ids, members, denied, roots = self.snapshot
-        self.denied, self.roots = defaultdict(set, denied), deepcopy(roots)
+        stored_ids, members, denied, sent = self.snapshot
+        self.denied, (self.roots, self.replies) = defaultdict(set, denied), deepcopy(sent)
         for chat, users in members.items():
             self.set_members(chat, set(users))
         for user in self.users:
+            user.due_texts.clear()
             for ids in user.required.values():
                 ids &= stored_ids
         for chat in self.random.choices(list(self.members), k=self.random.randrange(12)):
@@ -372,7 +403,7 @@ class Site:
             if has_commands:
                 await self.send_commands(user, None)
             await self.start(user)
-        steps += [self.resume, self.check, self.drop_connection] * 2
+        steps += [self.resume, self.check, self.drop_connection, self.edit_replies] * 2
         steps += [self.reply, self.reply_in_thread, self.pause_reading, self.stop, self.restart, self.interrupt_replies]
         for number in range(STEPS_COUNT):
             if number in incidents:
@@ -429,6 +460,8 @@ def short_pages(monkeypatch, seed):
     monkeypatch.setattr(sync, "CHATS_PAGE_COUNT", chats_count)
     monkeypatch.setattr(chat_list, "PAGE_LIMIT_COUNT", chats_count)
     monkeypatch.setattr(recovery, "BACKLOG_LIMIT_COUNT", backlog_count)
+    if seed % 3 == 1:
+        monkeypatch.setattr(chat_list, "NEWEST_LIMIT_COUNT", 1)
 
 
 @pytest.fixture

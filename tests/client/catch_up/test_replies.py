@@ -3,6 +3,7 @@
 import asyncio
 import json
 import re
+from functools import partial
 
 import pytest
 
@@ -158,7 +159,7 @@ async def test_positions_of_version_0_16_continue_with_the_replies_that_the_prog
     heard, unheard = await scene.write("root"), await scene.write("root")
     await answer(scene, unheard, "before its last message")
     await scene.write("its last message")
-    await answer(scene, heard, "pushed to it")
+    await answer(scene, heard, "repeated")
     await scene.connect()
     epoch = (await stop(scene))["epoch"].partition("/")[0]
     await answer(scene, unheard, "a")
@@ -167,7 +168,7 @@ async def test_positions_of_version_0_16_continue_with_the_replies_that_the_prog
     await scene.admin.create_channel(group := f"{scene.group}-new", subscribers=[scene.ben])
     await answer(scene, await scene.write("new chat", to=group), "c", to=group)
     await scene.connect(positions={(scene.group, GROUP): 3, thread_channel(scene.group, GROUP, heard): 1}, epoch=epoch)
-    assert sorted(await scene.texts(5)) == ["a", "b", "c", "message", "new chat"]
+    assert sorted(await scene.texts(6)) == ["a", "b", "c", "message", "new chat", "repeated"]
     assert len(scene.client.positions) == 4
 
 
@@ -186,17 +187,34 @@ async def test_replies_that_a_full_buffer_drops_are_fetched(scene):
     assert await scene.texts(0) == []
 
 
-async def test_a_chat_beyond_the_list_catches_up_at_its_next_reply(scene, monkeypatch):
+@pytest.mark.parametrize("resumes", [False, True])
+async def test_the_replies_of_a_chat_beyond_the_list_are_fetched(scene, monkeypatch, resumes):
     monkeypatch.setattr(chat_list, "NEWEST_LIMIT_COUNT", 0)
     monkeypatch.setattr(replies, "PAGE_COUNT", 1)
     root_id = await scene.write("root")
     await scene.admin.clear_unread(scene.ben, scene.group, GROUP)
-    ben = await scene.connect()
-    async with scene.offline():
+    await answer(scene, root_id, "before the start")
+    await scene.connect()
+    async with away(scene, resumes=resumes):
         await answer(scene, root_id, "a", "b")
-    await ben.wait_for(State.SYNCED)
-    await answer(scene, root_id, "c")
-    assert await scene.texts(3) == ["a", "b", "c"]
+    assert [each.text for each in await scene.take(2)] == ["a", "b"]
+
+
+async def test_a_reconnect_reads_the_changes_of_replies_only_if_there_are_any(scene, monkeypatch):
+    monkeypatch.setattr(replies, "PAGE_COUNT", 1)
+    root_id = await scene.write("root")
+    edit = partial(scene.admin.edit_message, scene.ann, *thread_channel(scene.group, GROUP, root_id))
+    ids = [await answer(scene, root_id, "before the start") for _ in range(3)]
+    await edit(ids[2], "before the start")
+    ben = await scene.connect(edits=True)
+    for texts, calls_count in (("ab", 2), ("", 0), ("c", 1)):
+        async with scene.offline():
+            for message_id, text in zip(ids, texts, strict=False):
+                await edit(message_id, text)
+            size = len(scene.link.requests)
+        await ben.wait_for(State.SYNCED)
+        assert await scene.texts(len(texts)) == list(texts)
+        assert calls_since(scene, size).count("replies") == calls_count
 
 
 async def test_edits_recalls_and_hints_of_replies_arrive_also_after_a_reconnect(scene):

@@ -39,7 +39,7 @@ class _Replies(msgspec.Struct, frozen=True):
 
 
 class RepliesPage(NamedTuple):
-    """Replies in all threads of a chat, by id. after: the id up to which the page is complete."""
+    """Replies in all threads of a chat. after: the id, or the number of a change, up to which the page is complete."""
 
     messages: list[Message]
     after: int
@@ -73,8 +73,11 @@ class CallProvider:
         rows = [replace(row.to_message(), channel_id=channel_id, synced=True) for row in page.messages]
         return PartOfPage(rows) if rows and page.more else rows
 
-    async def replies(self, channel_id: str, channel_type: int, after_id: int, limit: int) -> RepliesPage:
-        body = call_body(channel_id, channel_type, after=str(after_id), limit=limit)
+    async def replies(
+        self, channel_id: str, channel_type: int, after: int, limit: int, *, of_changes: bool
+    ) -> RepliesPage:
+        position = {"changed_after": after} if of_changes else {"after": str(after)}
+        body = call_body(channel_id, channel_type, **position, limit=limit)
         with _final_refusals():
             page = await self._caller.call(_Replies, "replies", body)
         return RepliesPage([replace(row.to_message(), synced=True) for row in page.messages], page.after, page.more)

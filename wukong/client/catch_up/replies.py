@@ -64,10 +64,7 @@ class ReplyFollower:
         # The chats whose missed replies are known since the login; None for all.
         self._checked: set[ChannelKey] | None = set()
         self._is_behind, self._fetching = asyncio.Event(), asyncio.Lock()
-        # The chat of each recently received or sent reply, by its id.
-        self.recent: OrderedDict[int, ChannelKey] = OrderedDict()
-        # Version 0.16 has saved a seq for each thread, as for any channel.
-        self._old_seqs = {thread: seq for thread, seq in saved.items() if thread.root_id}
+        self._recent_ids: OrderedDict[int, None] = OrderedDict()
         for thread, message_id in saved.items():
             if chats is not None and not thread.root_id:
                 self._open(thread[:2], message_id)
@@ -76,7 +73,11 @@ class ReplyFollower:
         # Other threads may call this, as in `ReceiveBuffer.positions`.
         return {chat.key: chat.position for chat in list(self._chats.values())}
 
-    def reached_id(self, key: ChannelKey) -> int:
+    def chats(self) -> set[ChannelKey]:
+        """The chats of which the application may have replies."""
+        return {*self._chats, *self._targets}
+
+    def _reached_id(self, key: ChannelKey) -> int:
         return chat.reached_id if (chat := self._chats.get(key)) else 0
 
     @property
@@ -114,7 +115,7 @@ class ReplyFollower:
 
     def sent(self, key: ChannelKey, message_id: int) -> None:
         """Record a reply that this client has sent. Its SENDACK follows the pushes of all earlier replies."""
-        self._remember(key, message_id)
+        self._remember(message_id)
         if not self._is_current(key):
             self.fall_behind(key, message_id)
         elif self._list is not None:
@@ -130,9 +131,9 @@ class ReplyFollower:
         return self._list is None or (key not in self._targets and (self._checked is None or key in self._checked))
 
     def _queue(self, key: ChannelKey, reply: Message, connection_number: int) -> bool:
-        if reply.message_id in self.recent or reply.message_id <= self.reached_id(key):
+        if reply.message_id in self._recent_ids or reply.message_id <= self._reached_id(key):
             return False
-        self._remember(key, reply.message_id)
+        self._remember(reply.message_id)
         self._buffer.add_reply(reply, connection_number)
         if self._list is not None:
             chat = self._open(key)
@@ -140,10 +141,10 @@ class ReplyFollower:
             chat.advance(reply.message_id)
         return True
 
-    def _remember(self, key: ChannelKey, message_id: int) -> None:
-        self.recent[message_id] = key
-        if len(self.recent) > RECENT_LIMIT_COUNT:
-            self.recent.popitem(last=False)
+    def _remember(self, message_id: int) -> None:
+        self._recent_ids[message_id] = None
+        if len(self._recent_ids) > RECENT_LIMIT_COUNT:
+            self._recent_ids.popitem(last=False)
 
     # -- missed replies --
 
@@ -151,21 +152,21 @@ class ReplyFollower:
         self._checked = set()
 
     def compare_list(self, chats: ChatList) -> None:
-        """Find the chats with missed replies. A chat beyond the list's limit is checked at its next reply."""
+        """Find the chats with missed replies. A chat that has no entry is checked at its next reply."""
         starts, chats.reply_starts = chats.reply_starts, {}
         for key, start in starts.items():
             if key not in self._chats:
                 self._open(key, start.after_id).start = start
-        last_ids, start_id = chats.last_reply_ids(), self._start_id
-        for key, last_id in last_ids.items():
-            if key in self._chats or last_id > start_id:
+        entries, start_id = chats.reply_entries(), self._start_id
+        for key, entry in entries.items():
+            if key in self._chats or entry.last_reply_id > start_id:
                 self._open(key, start_id)
-                self.fall_behind(key, last_id)
-        self._checked = None if chats.is_complete else set(last_ids)
+                self.fall_behind(key, entry.last_reply_id)
+        self._checked = None if chats.is_complete else set(entries)
 
     def fall_behind(self, key: ChannelKey, message_id: int) -> None:
         """Fetch a chat's replies at least up to an id, and drop its pushes until then."""
-        if self._list is None or message_id <= self.reached_id(key):
+        if self._list is None or message_id <= self._reached_id(key):
             return
         self._targets[key] = max(self._targets.get(key, 0), message_id)
         self._is_behind.set()
@@ -186,7 +187,7 @@ class ReplyFollower:
 
     async def _catch_up_in(self, key: ChannelKey) -> None:
         chat, known_id = self._open(key), self._targets[key]
-        page = await self.read_page(key, chat.reached_id, PAGE_COUNT)
+        page = await self.read_page(key, chat.reached_id)
         for reply in page.messages:
             if not (self._recovery.is_own(reply) or self._is_before_start(chat.start, reply)):
                 self._queue(key, reply, 0)
@@ -200,21 +201,19 @@ class ReplyFollower:
             self._checked.add(key)
 
     def _is_before_start(self, start: ReplyStart | None, reply: Message) -> bool:
-        if start is None or reply.message_id > start.last_id:
+        if start is None or start.unread_ids is None or reply.message_id > start.last_id:
             return False
         root_id = reply.thread_root_message_id
-        if start.unread_ids is not None:
-            return root_id not in start.unread_ids or reply.message_id < start.unread_ids[root_id]
-        return reply.thread_seq <= self._old_seqs.get(ThreadName(reply.channel_id, reply.channel_type, root_id), 0)
+        return root_id not in start.unread_ids or reply.message_id < start.unread_ids[root_id]
 
-    async def read_page(self, key: ChannelKey, after_id: int, limit: int) -> RepliesPage:
+    async def read_page(self, key: ChannelKey, after: int, *, of_changes: bool = False) -> RepliesPage:
         """Read replies, and wait until the application's queue has room for them. A refusal counts as the end."""
         assert self._list is not None
         try:
-            read = partial(self._list.provider.replies, *key, after_id, limit)
+            read = partial(self._list.provider.replies, *key, after, PAGE_COUNT, of_changes=of_changes)
             page = await self._recovery.call_provider("replies", read)
         except SyncRefused as fault:
             log.warning("cannot fetch the replies in the threads of channel %s, skipping them: %s", key[0], fault)
-            return RepliesPage([], after_id, more=False)
+            return RepliesPage([], after, more=False)
         await self._buffer.wait_for_queue()
         return page
