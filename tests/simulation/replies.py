@@ -1,11 +1,13 @@
 """The part of a simulated device that delivers replies as the SDKs do, with one position for all threads of a chat.
 
 After a login it holds the pushes back until it has fetched what it missed. So a reply is lost if a push or a page of
-the call `replies` moves the position past it.
+the call `replies` moves the position past it. It fetches the changed replies only after logins, and for the last check.
 """
 
+import asyncio
 import json
 from collections import defaultdict
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from tests.simulation.calls import NotAccepted, UnknownOutcome, call
@@ -33,6 +35,8 @@ class ReplyInbox:
         self._uid = uid
         self._positions: dict[str, int] = defaultdict(int)
         self._held: list[tuple[str, int]] | None = []
+        self._change_numbers: dict[str, int] = defaultdict(int)
+        self._versions: dict[int, str] = {}
         self.delivered: set[int] = set()
 
     def connected(self) -> None:
@@ -54,11 +58,11 @@ class ReplyInbox:
             answer = await self._call("sync", SyncFields(unlisted=True))
             assert not answer["more"]
             for entry in answer["chats"]:
-                shown, kind = entry["channel_id"], entry["channel_type"]
-                chat = self._world.channel_name(shown, kind, self._uid)
+                chat = self._world.channel_name(entry["channel_id"], entry["channel_type"], self._uid)
                 if int(entry.get("last_reply_id", 0)) > self._positions[chat]:
-                    while await self._fetch_page(chat, shown, kind):
+                    while await self._fetch_page(chat, entry):
                         pass
+                await self._fetch_changes(chat, entry)
         except UnknownOutcome, NotAccepted:
             return False
         held, self._held = self._held or [], None
@@ -66,12 +70,11 @@ class ReplyInbox:
             self.pushed(*push)
         return True
 
-    async def _fetch_page(self, chat: str, shown: str, kind: int) -> bool:
+    async def _fetch_page(self, chat: str, entry: Any) -> bool:
         """Returns whether more pages follow."""
         world, after = self._world, str(self._positions[chat])
-        fields = RepliesFields(channel_id=shown, channel_type=kind, after=after, limit=world.rng.choice((3, 100)))
         try:
-            page = await self._call("replies", fields)
+            page = await self._read_replies(entry, after=after, limit=world.rng.choice((3, 100)))
         except RequestRefused:
             return False  # a removal from a chat that hides its history
         for message_id in (int(each["message_idstr"]) for each in page["messages"]):
@@ -81,6 +84,44 @@ class ReplyInbox:
             world.counts["reply fetched"] += 1
         self._positions[chat] = int(page["after"])
         return page["more"]
+
+    async def _fetch_changes(self, chat: str, entry: Any) -> None:
+        while self._change_numbers[chat] < entry.get("reply_changes", 0):
+            number = self._change_numbers[chat]
+            try:
+                page = await self._read_replies(entry, changed_after=number, limit=self._world.rng.choice((2, 100)))
+            except RequestRefused:
+                return
+            self._versions |= {int(each["message_idstr"]): each["version"] for each in page["messages"]}
+            self._world.counts["edit fetched"] += len(page["messages"])
+            self._change_numbers[chat] = int(page["after"])
+            if not page["more"]:
+                return
+
+    async def check_edits(self) -> None:
+        """While nothing happens, check that the changes have led to the newest version of each reply."""
+        while True:
+            with suppress(UnknownOutcome, NotAccepted):
+                for entry in (await self._call("sync", SyncFields(unlisted=True)))["chats"]:
+                    if "reply_changes" in entry:
+                        await self._check_edits_in(entry)
+                return
+            await asyncio.sleep(0.2)
+
+    async def _check_edits_in(self, entry: Any) -> None:
+        chat = self._world.channel_name(entry["channel_id"], entry["channel_type"], self._uid)
+        await self._fetch_changes(chat, entry)
+        page = {"after": "0", "more": True}
+        while page["more"]:
+            page = await self._read_replies(entry, after=page["after"])
+            for reply in page["messages"]:
+                if self._versions.get(int(reply["message_idstr"])) != reply.get("version"):
+                    text = f"{self._uid} MISSED an edit of reply {reply['message_idstr']} of {chat}"
+                    self._world.violations.report("delivery", text)
+
+    async def _read_replies(self, entry: Any, **fields: Any) -> Any:
+        named = RepliesFields(channel_id=entry["channel_id"], channel_type=entry["channel_type"], **fields)
+        return await self._call("replies", named)
 
     async def _call(self, name: str, fields: Fields) -> Any:
         kind, actor = CALLS[name], Actor(self._uid, dialects.CALLS)

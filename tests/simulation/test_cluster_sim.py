@@ -21,6 +21,8 @@ from tests.simulation.cluster_sim import MAX_SEEDS, Result, find_bug, first_size
 from tests.simulation.faults import CATCH_UP_STEPS
 from tests.simulation.world import Options, draw_options
 from tests.support.seeds import OFFSET, seeds
+from wukong.api.user_calls.messages import replies
+from wukong.channel.messages.threads.reply_changes import changed_replies
 from wukong.cluster.leader_balancer import LeaderBalancerOptions
 from wukong.store.interface import Reader
 
@@ -100,6 +102,21 @@ def test_invariants_hold_with_a_pre_send_hook(seed: int, nodes: int) -> None:
     print(result)
     assert result.violations == []
     assert result.counts["acknowledged"] > 100
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(1, 4)))
+def test_devices_find_every_edit_of_a_reply(seed: int) -> None:
+    result = run_seed(seed, 3, episodes=3, editing=True)
+    print(result)
+    assert result.violations == []
+    assert result.counts["edit fetched"]
+
+
+@pytest.mark.slow
+def test_a_missed_edit_of_a_reply_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replies, "changed_replies", lambda *arguments: changed_replies(*arguments)[1:])
+    assert "MISSED an edit" in str(run_seed(1, 3, episodes=3, editing=True).violations)
 
 
 @pytest.mark.slow
