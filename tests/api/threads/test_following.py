@@ -67,7 +67,10 @@ async def test_recalled_and_blocked_replies_are_not_unread(api):
 
 
 @pytest.mark.parametrize("few_marks_count", [2, 100])
-async def test_lists_begin_with_the_newest_reply_and_can_be_filtered(api, monkeypatch, few_marks_count):
+@pytest.mark.parametrize("step_count", [1, 32])
+async def test_lists_begin_with_the_newest_reply_and_can_be_filtered(api, monkeypatch, few_marks_count, step_count):
+    monkeypatch.setattr(thread_list, "_THREADS_PER_STEP", step_count)
+    monkeypatch.setattr(thread_list, "_STEPS_LIMIT_COUNT", 3)
     monkeypatch.setattr(thread_list, "_FEW_MARKS_COUNT", few_marks_count)
     monkeypatch.setattr(thread_list, "NUMBERS_PER_SCAN", 2)
     await create_group(api, "a", "b")
@@ -84,6 +87,18 @@ async def test_lists_begin_with_the_newest_reply_and_can_be_filtered(api, monkey
     ):
         for limit in (1, 100):
             assert root_ids(await list_threads(api, limit=limit, **fields)) == [ids[n] for n in expected]
+
+
+async def test_a_page_ends_early_if_a_filter_rules_out_many_threads(api, monkeypatch):
+    for name in ("_FEW_MARKS_COUNT", "_THREADS_PER_STEP", "_STEPS_LIMIT_COUNT"):
+        monkeypatch.setattr(thread_list, name, 2)
+    await create_group(api, "a", "b")
+    threads = [await new_root(api) for _ in range(6)]
+    for n, thread in enumerate(threads):
+        await reply(api, thread, "hi", *["b"] * (n < 2))
+    first = await User(api).in_group("threads", unread=True)
+    second = await User(api).in_group("threads", unread=True, cursor=first["next"])
+    assert (first["threads"], root_ids(second["threads"]), second["next"]) == ([], root_ids(threads[1::-1]), "")
 
 
 async def test_a_page_of_the_history_has_the_summaries_of_its_roots(api):

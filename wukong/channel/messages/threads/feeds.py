@@ -74,9 +74,10 @@ def logged_replies(
     return [LoggedReply(int.from_bytes(key[-8:]), *_PLACE.unpack(row)) for key, row in rows]
 
 
-def fed_threads(state: State, parent_part: bytes, numbers: range) -> list[tuple[int, int]]:
+def fed_threads(state: State, parent_part: bytes, numbers: range, limit: int | None = None) -> list[tuple[int, int]]:
     """(number, id of the root) of the feed's entries in a range, newest first. Read NUMBERS_PER_SCAN at a time."""
-    rows = state.scan(_feed_key(parent_part, numbers.start), _feed_key(parent_part, numbers.stop), reverse=True)
+    start, end = _feed_key(parent_part, numbers.start), _feed_key(parent_part, numbers.stop)
+    rows = state.scan(start, end, limit=limit, reverse=True)
     return [(int.from_bytes(key[-8:]), int.from_bytes(row)) for key, row in rows]
 
 
