@@ -8,7 +8,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { crc32 } from "node:zlib";
-import { GROUP, WukongClient } from "../src/wukong-client.js";
+import { GROUP, THREAD, WukongClient } from "../src/wukong-client.js";
 
 const START_MS = 1_800_000_000_000;
 const ID_BASE_MS = 1_288_834_974_657;
@@ -42,10 +42,36 @@ class Group {
   /** Changed rows and reactions. A cursor is the index after the last row; in a page also that after the last reaction. */
   #feed = [];
   #world;
+  /** By the id of its root. */
+  threads = new Map();
+  /** The changed replies of all threads, in the order of their changes. */
+  changedReplies = [];
+  marksCount = 0;
 
-  constructor(world, id) {
+  constructor(world, id, type = GROUP) {
     this.#world = world;
-    this.fields = { channel_id: id, channel_type: GROUP };
+    this.fields = { channel_id: id, channel_type: type };
+  }
+
+  /** Returns the thread of a row, which has the methods of a group. */
+  thread(root) {
+    const id = root.message_idstr;
+    this.threads.set(id, this.threads.get(id) ?? new Thread(this.#world, this, root));
+    return this.threads.get(id);
+  }
+
+  get replies() {
+    const rows = [...this.threads.values()].flatMap((thread) => thread.rows);
+    return rows.sort((a, b) => Number(BigInt(a.message_idstr) - BigInt(b.message_idstr)));
+  }
+
+  /** The replies that were sent to the user. */
+  get #sentReplies() {
+    return this.replies.filter((row) => !row.isAbsent);
+  }
+
+  get hasLeft() {
+    return this.#leftSeq !== undefined;
   }
 
   get entry() {
@@ -59,6 +85,11 @@ class Group {
       unread: this.rows.length - this.state.read_seq,
       cursor: this.#cursor.split(".")[0],
       ...(this.#absences.length > 0 && { absences: this.#absences }),
+      ...(this.replies.length > 0 && {
+        last_reply_id: this.#sentReplies.at(-1)?.message_idstr,
+        reply_changes: this.changedReplies.length,
+      }),
+      ...(this.marksCount > 0 && { thread_marks: this.marksCount }),
       ...(this.isUnlisted && { unlisted: true }),
       ...(this.#leftSeq !== undefined && { last_seq: this.#leftSeq, timestamp: 1, unread: 0, cursor: "" }),
     };
@@ -80,7 +111,16 @@ class Group {
   }
 
   /** Returns the usual answer of a call in this chat. */
-  answer(name, body) {
+  answer(name, { thread_root_message_id: rootId, ...body }) {
+    const thread = rootId && this.thread(this.rows.find((row) => row.message_idstr === rootId));
+    if (thread && (!this.hasLeft || body.as_member)) {
+      return thread.answer(name, body);
+    }
+    if (name === "replies" && body.after) {
+      const rows = this.#sentReplies.filter((row) => BigInt(row.message_idstr) > BigInt(body.after));
+      const messages = rows.slice(0, 100);
+      return { messages, after: messages.at(-1)?.message_idstr ?? body.after, more: rows.length > 100 };
+    }
     if (body.as_member) {
       const last_seq = this.#leftSeq ?? this.rows.length;
       const isAbsent = (seq) => seq > last_seq || this.#absences.some(([first, last]) => first <= seq && seq <= last);
@@ -200,8 +240,22 @@ class Group {
       const messages = after === undefined ? rows.slice(-limit) : rows.slice(0, limit);
       const more = rows.length > limit;
       const sides = around ? { more: after > 0, more_above: more } : { more };
-      return { ...this.#ends, ...sides, messages, cursor: this.#cursor, absences: this.#absences };
+      const threads = messages.flatMap((row) => this.threads.get(row.message_idstr)?.summary ?? []);
+      const summaries = threads.length > 0 && { threads: threads.map(({ root, ...summary }) => summary) };
+      return { ...this.#ends, ...sides, ...summaries, messages, cursor: this.#cursor, absences: this.#absences };
     },
+    threads: ({ roots, unread, following }) => ({
+      threads: [...this.threads.values()]
+        .flatMap((thread) => thread.summary ?? [])
+        .filter((each) => (roots?.includes(each.root_message_id) ?? true) && (each.unread || !unread))
+        .filter((each) => each.following || !following)
+        .sort((a, b) => Number(b.last_reply_id) - Number(a.last_reply_id)),
+      next: "",
+    }),
+    replies: ({ changed_after }) => ({
+      messages: [...new Set(this.changedReplies.slice(changed_after))],
+      after: `${this.changedReplies.length}`,
+    }),
     changes: ({ cursor, extras }) => ({
       ...this.#ends,
       updates: this.#readFeed(cursor).flatMap((each) => each.row ?? []),
@@ -221,6 +275,70 @@ class Group {
   };
 }
 
+class Thread extends Group {
+  isFollowing = false;
+  #parent;
+  #root;
+
+  constructor(world, parent, root) {
+    super(world, `t1/2/${root.message_idstr}/${Buffer.from(parent.fields.channel_id).toString("base64url")}`, THREAD);
+    this.#parent = parent;
+    this.#root = root;
+    this.answers.follow = () => this.#mark(true, this.isFollowing ? 0 : this.rows.length);
+    this.answers.unfollow = () => this.#mark(false, 0);
+    this.answers.read = ({ seq }) => this.#mark(this.isFollowing, seq);
+  }
+
+  /** Undefined without replies. */
+  get summary() {
+    const rows = this.rows.slice(this.state.first_seq - 1);
+    const readSeq = this.isFollowing ? this.state.read_seq : this.rows.length;
+    const repliers = [...new Set(rows.map((row) => row.from_uid).reverse())].slice(0, 3);
+    return rows.length === 0
+      ? undefined
+      : {
+          root_message_id: this.#root.message_idstr,
+          root_message_seq: this.#root.message_seq,
+          reply_count: rows.length,
+          last_reply_seq: this.rows.length,
+          last_reply_id: rows.at(-1).message_idstr,
+          timestamp: rows.at(-1).timestamp,
+          repliers,
+          following: this.isFollowing,
+          read_seq: readSeq,
+          unread: this.rows.length - readSeq,
+          mention_seq: this.state.mention_seq ?? 0,
+          root: this.#root,
+        };
+  }
+
+  store(content, from_uid = "bob", fields = {}) {
+    const names = { thread_root_message_id: this.#root.message_idstr, isAbsent: this.#parent.hasLeft };
+    if (!this.isFollowing && (from_uid === "ann" || (this.rows.length === 0 && this.#root.from_uid === "ann"))) {
+      this.isFollowing = true;
+      this.#parent.marksCount++;
+      // The hint follows the push.
+      queueMicrotask(() => from_uid === "ann" || this.#parent.hint("chat_changed"));
+    }
+    const row = super.store(content, from_uid, { ...names, ...fields });
+    this.state.read_seq = from_uid === "ann" ? row.message_seq : this.state.read_seq;
+    return row;
+  }
+
+  change(row, ...others) {
+    this.#parent.changedReplies.push(row);
+    super.change(row, ...others);
+  }
+
+  #mark(isFollowing, readSeq) {
+    this.isFollowing = isFollowing;
+    this.state.read_seq = Math.max(this.state.read_seq, readSeq);
+    this.#parent.marksCount++;
+    this.#parent.hint("chat_changed");
+    return {};
+  }
+}
+
 class World {
   epoch = "0";
   installation = "first";
@@ -238,6 +356,8 @@ class World {
   rewrite = (json) => json;
   /** By the name of a call, or "send": a function that gets the usual answer and the body, and returns another answer. */
   answers = {};
+  /** The calls that the login names. */
+  callNames = ["sync", "messages", "blocked", "set_chat", "mute", "threads", "replies", "follow", "unfollow"];
   calls = [];
   /** The acknowledged seqs of pushed messages. */
   acknowledged = [];
@@ -402,7 +522,7 @@ class World {
     } else if (method === "recvack") {
       this.acknowledged.push(params.messageSeq);
     } else if (method === "event") {
-      const data = JSON.stringify({ enabled: true, calls: ["sync", "messages", "blocked", "set_chat", "mute"] });
+      const data = JSON.stringify({ enabled: true, calls: this.callNames });
       socket.receive({ method, params: { type: "message_updates.ready", data } });
     } else if (method === "send") {
       const answer = this.#send(params);
@@ -420,7 +540,9 @@ class World {
     if (header?.noPersist) {
       return { reasonCode: 1 };
     }
-    const group = this.group(channelId);
+    const [, rootId, name] = /^t1\/2\/(\d+)\/(.+)/.exec(channelId) ?? [];
+    const chat = this.group(name ? Buffer.from(name, "base64url").toString() : channelId);
+    const group = rootId ? chat.thread(chat.rows.find((row) => row.message_idstr === rootId)) : chat;
     const json = this.rewrite(Buffer.from(payload, "base64").toString());
     const earlier = group.rows.find((each) => each.client_msg_no === clientMsgNo);
     const row = earlier ?? group.store(JSON.parse(json), "ann", { client_msg_no: clientMsgNo });
@@ -440,12 +562,13 @@ class World {
     return this.#groups.get(body.channel_id)?.answer(name, body) ?? {};
   }
 
-  #sync({ have = "", chats, channel_id, limit = 1_000, unlisted }) {
+  #sync({ have = "", chats, channel_id, limit = 1_000, unlisted, replied_after }) {
     const ids = chats?.map((each) => each.channel_id) ?? (channel_id && [channel_id]);
     const tags = have.match(/.{12}/g) ?? [];
     const entries = [...this.#groups.values()]
       .filter((group) => group.isListed && (!ids || ids.includes(group.fields.channel_id)))
       .map((group) => group.entry)
+      .filter((entry) => !replied_after || BigInt(entry.last_reply_id ?? 0) > BigInt(replied_after))
       .sort((a, b) => Number(b.message?.message_idstr ?? 0) - Number(a.message?.message_idstr ?? 0));
     const all = entries.filter((entry) => !entry.unlisted);
     const listed = [...all.slice(0, limit), ...entries.filter((entry) => unlisted && entry.unlisted && entry.message)];
@@ -461,6 +584,10 @@ class World {
       epoch: this.epoch,
       last_id: this.lastId,
       files: this.files,
+      replies_beyond: beyond
+        .flatMap((entry) => entry.last_reply_id ?? [])
+        .sort()
+        .at(-1),
       ...(!ids && { beyond: beyond.length, unread: countUnread(all), unread_beyond: countUnread(beyond) }),
     };
   }

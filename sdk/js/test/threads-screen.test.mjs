@@ -1,0 +1,171 @@
+/** What pages show of threads: summaries, open threads and the unread ones. */
+import assert from "node:assert/strict";
+import { THREAD } from "../src/wukong-client.js";
+import { chatTest, failWith, textsOf } from "./chat-world.mjs";
+
+const countsOf = (chat) => chat.messages.map((each) => each.thread?.replyCount ?? 0);
+const unreadOf = (client) => client.unreadThreads.map(({ root, unread }) => [root.text, unread]);
+
+function open(chat, index = 0) {
+  const thread = chat.thread(chat.messages[index]);
+  return { thread, close: thread.subscribe(() => {}) };
+}
+
+chatTest("a page brings the summaries, and pushes keep them current without a call", async (world, team) => {
+  const [first] = team.fill(2);
+  team.thread(first).fill(2);
+  const { chat } = await world.start();
+  assert.deepEqual(await world.callsOf(() => chat.subscribe(() => {})), ["history", "pins"]);
+  const [before, untouched] = chat.messages;
+  const calls = await world.callsOf(() => {
+    team.thread(first).post("third", "cat");
+    team.thread(team.post("new root")).post("first");
+  });
+  assert.deepEqual([calls, countsOf(chat)], [[], [3, 0, 1]]);
+  assert.deepEqual([before.thread.repliers, chat.messages[0].thread.repliers], [["bob"], ["cat", "bob"]]);
+  assert.equal(chat.messages[1], untouched);
+});
+
+chatTest("a reconnect reads the summaries only if something has happened in a thread", async (world, team) => {
+  const [first, second] = team.fill(2);
+  team.thread(first).fill(3);
+  const { chat } = await world.start({ isOpen: true });
+  assert.ok(!(await world.callsOf(() => world.whileDisconnected(() => team.store("3")))).includes("threads"));
+  await world.whileDisconnected(() => {
+    team.thread(second).fill(1);
+    team.thread(first).state.first_seq = 3;
+  });
+  assert.deepEqual(countsOf(chat), [1, 1, 0]);
+});
+
+chatTest("an answer that lacks a pushed reply does not lower its count", async (world, team) => {
+  const rows = team.thread(team.store("root"));
+  const { chat } = await world.start({ isOpen: true });
+  const release = world.hold("threads");
+  await world.whileDisconnected(() => rows.fill(2));
+  rows.post("3");
+  await world.pass();
+  await release();
+  assert.deepEqual(countsOf(chat), [3]);
+});
+
+chatTest("an open thread follows its replies and changes, and a closed one keeps nothing", async (world, team) => {
+  const rows = team.thread(team.store("root"));
+  const [first] = rows.fill(1);
+  const { client, chat } = await world.start({ isOpen: true });
+  const { thread, close } = open(chat);
+  await world.pass();
+  await thread.send("own");
+  rows.edit(first, "edited");
+  await world.whileDisconnected(() => rows.store("missed"));
+  assert.deepEqual([thread.root.text, textsOf(thread), textsOf(chat)], ["root", ["edited", "own", "missed"], ["root"]]);
+  assert.deepEqual([thread.summary.isFollowing, thread.unread, client.chats], [true, 1, [chat]]);
+  close();
+  await world.pass();
+  rows.post("later");
+  await world.whileDisconnected();
+  assert.deepEqual(textsOf(thread), []);
+  open(chat);
+  await world.pass();
+  assert.deepEqual([textsOf(thread).length, thread.firstUnreadSeq], [4, 3]);
+});
+
+chatTest(
+  "calls in a thread name its chat and its root, also when a chat's method gets a reply",
+  async (world, team) => {
+    const root = team.store("root");
+    team.thread(root).fill(1);
+    const { chat } = await world.start({ isOpen: true });
+    const { thread } = open(chat);
+    await world.pass();
+    const [reply] = thread.messages;
+    await world.callsOf(() =>
+      Promise.all([chat.recall(reply), chat.report(reply), chat.markRead(reply), thread.members()]),
+    );
+    const findRoot = (name) => world.calls.find((each) => each.name === name).thread_root_message_id;
+    assert.deepEqual(["recall", "report", "read", "members"].map(findRoot), [
+      ...Array(3).fill(root.message_idstr),
+      undefined,
+    ]);
+    assert.ok(world.calls.every((each) => each.channel_id === "team"));
+  },
+);
+
+chatTest("following and reading show at once, and a refused change leaves no trace", async (world, team) => {
+  const rows = team.thread(team.store("root"));
+  rows.fill(1);
+  const { chat } = await world.start({ isOpen: true });
+  const thread = chat.thread(chat.messages[0]);
+  const describe = () => [chat.messages[0].thread.isFollowing, chat.messages[0].thread.unread];
+  const followed = thread.follow();
+  assert.deepEqual(describe(), [true, 0]);
+  await followed;
+  rows.post("unread");
+  await world.pass();
+  assert.deepEqual(describe(), [true, 1]);
+  world.answers.unfollow = failWith(403);
+  rows.answers.unfollow = () => ({});
+  const unfollowed = assert.rejects(thread.unfollow());
+  assert.deepEqual(describe(), [false, 0]);
+  await unfollowed;
+  assert.deepEqual(describe(), [true, 1]);
+});
+
+chatTest(
+  "the unread threads cost no call until they are read, and then follow pushes and other devices",
+  async (world, team) => {
+    const [asked, answered, foreign] = [team.store("asked", "ann"), ...team.fill(2)].map((root) => team.thread(root));
+    answered.store("own", "ann");
+    answered.store("answer");
+    const { client } = await world.start();
+    assert.ok(!world.calls.some((each) => each.name === "threads"));
+    assert.deepEqual(await world.callsOf(() => client.unreadThreads), ["threads"]);
+    assert.deepEqual(unreadOf(client), [["2", 1]]);
+    asked.post("first");
+    await world.pass();
+    foreign.post("not followed");
+    await world.pass();
+    assert.deepEqual(await world.callsOf(() => [foreign.post("again"), asked.post("second")]), []);
+    assert.deepEqual(unreadOf(client), [
+      ["asked", 2],
+      ["2", 1],
+    ]);
+    answered.answers.read({ seq: 2 });
+    team.edit(team.rows[0], "edited");
+    await world.pass();
+    assert.deepEqual(unreadOf(client), [["edited", 2]]);
+  },
+);
+
+chatTest("a removal empties an open thread and the unread ones, and a return fills them", async (world, team) => {
+  team.thread(team.store("root", "ann")).fill(1);
+  const { client, chat } = await world.start({ isOpen: true });
+  const { thread } = open(chat);
+  unreadOf(client);
+  await world.pass();
+  team.isListed = false;
+  team.leave();
+  await world.pass();
+  assert.deepEqual([textsOf(thread), thread.root, unreadOf(client)], [[], undefined, []]);
+  assert.equal(thread.error.code, "channel_not_accessible");
+  world.errors = [];
+  team.isListed = true;
+  team.rejoin();
+  await world.pass();
+  assert.deepEqual([textsOf(thread), thread.error, unreadOf(client)], [["1"], undefined, [["root", 1]]]);
+});
+
+chatTest("a thread's id leads back to its chat, whatever characters that has", async (world) => {
+  const { client } = await world.start();
+  for (const [id, type] of [
+    ["\ufeff团队/?>~", 2],
+    ["bob", 1],
+    ["", 1],
+  ]) {
+    const thread = client.chat(id, type).thread({ messageId: "77" });
+    assert.equal(client.chat(thread.id, THREAD).parent, client.chat(id, type));
+    assert.throws(() => thread.thread({ messageId: "78" }), /only groups and one-to-one chats/);
+  }
+  assert.equal(client.chat("lunch", 2).thread({ messageId: "77" }).id, "t1/2/77/bHVuY2g");
+  assert.throws(() => client.chat("bob").thread({ messageId: "" }), /await send\(\) first/);
+});
