@@ -37,6 +37,13 @@ scenario("each member has a key of their own, which ends with the membership", W
   assert.equal(await download((await findPicture(theirs)).url), "pixels");
 });
 
+scenario("a picture in a thread gets its key there", WAYS, async ({ ann, ben, logIn, teamOf }) => {
+  const [chat, theirs] = [await logIn(ann), await logIn(ben)].map(teamOf);
+  const root = await chat.send("root");
+  await chat.thread(root).sendFile(picture());
+  assert.equal(await download((await findPicture(theirs.thread(root))).url), "pixels");
+});
+
 scenario("neither a quote nor a forward shows a picture from deleted history", WAYS, async (tools) => {
   const { ann, ben, logIn, teamOf } = tools;
   const [chat, theirs] = [await logIn(ann, { quoteCopy: true }), await logIn(ben)].map(teamOf);

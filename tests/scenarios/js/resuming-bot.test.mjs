@@ -9,8 +9,8 @@ import { person, post } from "./ways.mjs";
 
 const BOT = "resuming-bot";
 
-async function readAnswers(uid) {
-  const { messages } = await api.channelMessagesync({ ...person(BOT), login_uid: uid, limit: 100 });
+async function readAnswers(uid, channel = person(BOT)) {
+  const { messages } = await api.channelMessagesync({ ...channel, login_uid: uid, limit: 100 });
   return messages.filter((row) => row.from_uid === BOT).map((row) => row.payload.content.replace("you wrote: ", ""));
 }
 
@@ -33,6 +33,14 @@ test("a bot that is killed among its questions answers each of them once", async
   const stuck = start("stuck_bot.mjs");
   await until(async () => (await readAnswers("early")).length > 0);
   await ask("live", "first", "hard", "easy");
+  const root = await post(person(BOT), "threaded", "root");
+  const thread = {
+    channel_id: `t1/1/${root.message_idstr}/${Buffer.from(BOT).toString("base64url")}`,
+    channel_type: 13,
+  };
+  await post(thread, "threaded", "hard");
+  await post(thread, "threaded", "easy");
+  await until(async () => (await readAnswers("threaded", thread)).length === 1);
   await until(async () => (await readAnswers("live")).length === 2 && readPosition("live") > 0);
   stuck.kill("SIGKILL");
   await once(stuck, "exit");
@@ -45,4 +53,6 @@ test("a bot that is killed among its questions answers each of them once", async
     await until(() => readPosition(uid) >= 2 * answers.length);
     assert.deepEqual((await readAnswers(uid)).sort(), answers);
   }
+  await until(async () => (await readAnswers("threaded", thread)).length > 1);
+  assert.deepEqual(await readAnswers("threaded", thread), ["easy", "hard"]);
 });

@@ -1,10 +1,10 @@
-/** Rules and clients that know no threads. tests/released runs the first test with the released package. */
+/** Threads in the client and under a backend's rules. tests/released runs the first test with the released package. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { createBackend } from "wukong-im-client/backend";
 import { scenario } from "./scenario.mjs";
 import { api, until } from "./setup.mjs";
-import { cut, GRANTS, group, post, texts, untilSynced, WAYS } from "./ways.mjs";
+import { cut, GRANTS, group, open, post, texts, untilSynced, WAYS } from "./ways.mjs";
 
 const startThread = async (chat, uid) => ({ thread_root_message_id: (await post(chat, uid, "root")).message_idstr });
 
@@ -43,6 +43,13 @@ test("the rules for a chat cover its threads", async () => {
       chats.flatMap((each) => each.last_reply_id ?? []),
       [bodies[0].message_id],
     );
+    // The hidden chat has the newest reply. Its id must reach the client, which then gets nothing of that chat.
+    assert.equal((await call("sync", { limit: 0 })).replies_beyond, bodies[1].message_id);
+    const replied = await call("sync", { replied_after: bodies[0].message_id });
+    assert.deepEqual(
+      replied.chats.map(({ tag, ...rest }) => rest),
+      [{ ...hidden, hidden: true }],
+    );
     const { messages } = await call("search", { text: "noon" });
     assert.deepEqual(
       messages.map((each) => each.message_id),
@@ -58,7 +65,7 @@ test("the rules for a chat cover its threads", async () => {
   );
 });
 
-scenario("a client reports pushed replies once, without an error or a new chat", WAYS, async (given) => {
+scenario("a client reports pushed and missed replies once, without an error or a new chat", WAYS, async (given) => {
   const { ann, ben, team, logIn } = given;
   const [old, young] = [await startThread(team, ann), await startThread(team, ann)];
   await reply(team, old, ann, "before");
@@ -83,5 +90,53 @@ scenario("a client reports pushed replies once, without an error or a new chat",
   await until(() => texts(messages).includes("5"));
   await client.refresh();
   const kept = Object.keys(client.positions).filter((key) => key.startsWith("13:"));
-  assert.deepEqual([texts(messages), errors, client.chats.length, kept], [[..."12345"], [], 1, []]);
+  assert.deepEqual(
+    [texts(messages), errors, client.chats.length, kept],
+    [["1", "2", "3", "missed", "4", "5"], [], 1, []],
+  );
+});
+
+scenario("two users talk in a thread of their chat, and the root's author follows it", WAYS, async (given) => {
+  const { ann, ben, logIn } = given;
+  const [client, phone, other] = [await logIn(ann), await logIn(ann), await logIn(ben)];
+  const [chat, theirs] = [client.chat(ben), other.chat(ann)];
+  const unreadOf = ({ unreadThreads }) => unreadThreads.map(({ root, unread }) => `${root?.text} ${unread}`).join();
+  await open(chat);
+  const root = await chat.send("Where?");
+  assert.equal(unreadOf(phone), "");
+  await theirs.thread(root).send("At the station");
+  await until(() => chat.messages[0].thread?.unread === 1 && unreadOf(phone) === "Where? 1");
+  const thread = chat.thread(root);
+  await open(thread);
+  assert.deepEqual([texts(thread.messages), thread.firstUnreadSeq, client.unread], [["At the station"], 1, 0]);
+  await thread.markRead();
+  await thread.unfollow();
+  await until(() => unreadOf(phone) === "");
+  await thread.react(thread.messages[0], "👍");
+  await theirs.thread(root).send("At noon");
+  await until(() => thread.messages.length === 2);
+  const { threads } = await phone.chat(ben).listThreads();
+  const { replyCount, repliers, isFollowing, unread } = threads[0];
+  assert.deepEqual([replyCount, repliers, isFollowing, unread], [2, [ben], false, 0]);
+  assert.deepEqual([thread.summary.replyCount, thread.messages[0].reactions], [2, [{ uid: ann, emoji: "👍" }]]);
+});
+
+scenario("a moderator finds a reply in the search and the reports of its chat, and recalls it", WAYS, async (given) => {
+  const { ann, ben, team, logIn, teamOf } = given;
+  await api.channelModeratorAdd({ ...team, uids: [ann] });
+  await api.channelRules({ ...team, reports: "moderators" });
+  const thread = await startThread(team, ben);
+  await post(team, ben, "later");
+  await reply(team, thread, ben, "spam");
+  const client = await logIn(ann, { pageCount: 1 });
+  const chat = teamOf(client);
+  const [hit] = (await client.search("spam", { chat })).messages;
+  await chat.report(hit);
+  await chat.jumpTo(hit);
+  assert.deepEqual([chat.messages[0].text, client.chat(hit.channelId, hit.channelType).parent], ["root", chat]);
+  const [{ message }] = (await chat.reportedMessages()).reports;
+  await chat.recall(message);
+  await chat.dismissReports(message);
+  const [recalled] = await chat.thread(chat.messages[0]).fetchMessages([1]);
+  assert.deepEqual([recalled.revoker, (await chat.reportedMessages()).reports], [ann, []]);
 });
