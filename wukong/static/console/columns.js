@@ -6,9 +6,13 @@ import { clock, payload, TYPES, typeName } from "./format.js";
 import { locale, t } from "./i18n.js";
 import { ChannelLink, UserLink, UserNames } from "./links.js";
 import { Matches } from "./matches.js";
+import { THREAD } from "./threads.js";
 import { Badge, Card, Field } from "./ui.js";
 
-export const TypeField = ({ any, types = TYPES, value = any ? "" : 2 }) => html`
+/** The types of a form that finds existing channels or messages. */
+export const TYPES_TO_FIND = [...TYPES, [THREAD, "Thread"]];
+
+export const TypeField = ({ any, types = any ? TYPES_TO_FIND : TYPES, value = any ? "" : 2 }) => html`
   <${Field} label=${t("Type")} name="type" value=${value} options=${[...(any ? [["", t("Any")]] : []), ...types.map(([type, name]) => [type, t(name)])]} />`;
 
 const CONTENT_CHARS = 1000;
@@ -40,7 +44,7 @@ export const actions = (cell) => ({ label: html`<span class="hidden">${t("Action
 /** Columns for rows with the API's field names. */
 export const columns = {
   channel: () => ({ label: t("Channel id"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} />` }),
-  type: () => ({ label: t("Type"), cell: (row) => typeName(row.channel_type) }),
+  type: () => ({ label: t("Type"), cell: (row) => typeName(row.channel_type, row.channel_id) }),
   uid: () => ({ label: "uid", cell: (row) => html`<${UserLink} uid=${row.uid} />` }),
   from: () => ({ label: t("From"), cell: (row) => html`<${UserLink} uid=${row.from_uid} />` }),
   time: () => ({ label: t("Time"), kind: "time", cell: (row) => clock(row.timestamp * 1000) }),

@@ -1,9 +1,10 @@
-// Reactions, pins and readers of messages: a summary below each message, and a dialog with the details.
+// Reactions, pins, threads and readers of messages: a summary below each message, and a dialog with the details.
 import { html } from "./view.js";
-import { post } from "./api.js";
+import { pageUrl, post } from "./api.js";
 import { number } from "./format.js";
 import { t } from "./i18n.js";
 import { UserLink, UserNames } from "./links.js";
+import { channelName, THREAD, threadOf } from "./threads.js";
 import { Badge, openDialog, toast, useData } from "./ui.js";
 
 // The server's limit.
@@ -29,16 +30,20 @@ async function fetchSummary(row) {
   return (await batch.answer)[at];
 }
 
+const ThreadLink = ({ thread: { id, reply_count } }) =>
+  html`<a class="replies" href=${pageUrl("channels", { id, type: THREAD })}>${reply_count === 1 ? t("1 reply") : t("{n} replies", { n: number(reply_count) })}</a>`;
+
 function LoadedSummary({ row }) {
   const { value, error } = useData(() => fetchSummary(row), [row.version, changesCount]);
-  if (error) return html`<div class="muted">${t("The pin and the reactions could not be loaded.")}</div>`;
-  return (value?.is_pinned || value?.emojis.length > 0) && html`<div class="marks">
+  if (error) return html`<div class="muted">${t("The pin, the reactions and the replies could not be loaded.")}</div>`;
+  return (value?.is_pinned || value?.emojis.length > 0 || value?.thread) && html`<div class="marks">
+    ${value.thread && html`<${ThreadLink} thread=${value.thread} />`}
     ${value.is_pinned && html`<${Badge} tone="good">${t("pinned")}<//>`}
     ${value.emojis.map(([emoji, count]) => html`<${Badge}><bdi>${emoji}</bdi> ${number(count)}<//>`)}
   </div>`;
 }
 
-/** The pin and the most frequent reactions of a row's message. */
+/** The number of replies, the pin and the most frequent reactions of a row's message. */
 export const Summary = ({ row }) => html`<${LoadedSummary} key=${JSON.stringify(messageKey(row))} row=${row} />`;
 
 async function openDetails(row, isAdmin) {
@@ -50,7 +55,7 @@ async function openDetails(row, isAdmin) {
   const askRemove = (uid) =>
     openDialog({ title: t("Remove the reaction of {uid}?", { uid }), confirm: t("Remove"), danger: true, action: () => change("unreact", { uid }) });
   openDialog({
-    title: t("Message {n} in {id}", { n: row.message_seq, id: row.channel_id }),
+    title: t("Message {n} in {id}", { n: row.message_seq, id: channelName(row.channel_id, row.channel_type) }),
     text: is_pinned && t("This message is pinned for all users of the channel."),
     fields: html`
       <section>
@@ -60,10 +65,10 @@ async function openDetails(row, isAdmin) {
           ${isAdmin && html`<button type="button" class="small danger" aria-label=${t("Remove the reaction of {uid}", { uid })} onClick=${() => askRemove(uid)}>${t("Remove")}</button>`}
         </li>`)}</ul>` : t("None.")}
       </section>
-      <section>
+      ${!threadOf(row.channel_id, row.channel_type) && html`<section>
         <h3>${t("Read by")}</h3>
         ${readers.length ? html`<${UserNames} uids=${readers} />` : t("None.")}
-      </section>`,
+      </section>`}`,
     confirm: isAdmin && can_pin && (is_pinned ? t("Unpin") : t("Pin")),
     action: () => change(is_pinned ? "unpin" : "pin"),
   });

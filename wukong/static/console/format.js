@@ -1,6 +1,7 @@
 // Formatting of numbers, sizes, times and payloads.
 import { readContent } from "./content.js";
 import { locale, t } from "./i18n.js";
+import { threadOf } from "./threads.js";
 
 export const NOTHING = "–";
 const ERASED_PAYLOAD = btoa('{"type":0}');
@@ -107,7 +108,9 @@ export const TYPES = [
   [12, "Agent group"],
 ];
 
-export function typeName(type) {
+/** id: the channel's, because apps may also use the type of threads for channels of their own. */
+export function typeName(type, id) {
+  if (threadOf(id, type)) return t("Thread");
   const found = TYPES.find(([value]) => value === Number(type));
   return found ? t(found[1]) : t("Type {n}", { n: type });
 }

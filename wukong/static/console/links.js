@@ -3,9 +3,11 @@ import { html } from "./view.js";
 import { pageUrl, viewer } from "./api.js";
 import { NOTHING } from "./format.js";
 import { t } from "./i18n.js";
+import { channelName, threadOf } from "./threads.js";
 
-const IdLink = ({ id, href }) => (viewer.isModerator ? html`<span class="id" title=${id}>${id}</span>` : html`<a class="id" title=${id} href=${href}>${id}</a>`);
-export const ChannelLink = ({ id, type }) => html`<${IdLink} id=${id} href=${pageUrl("channels", { id, type })} />`;
+const IdLink = ({ id, name = id, href }) => (viewer.isModerator ? html`<span class="id" title=${id}>${name}</span>` : html`<a class="id" title=${id} href=${href}>${name}</a>`);
+/** seq: the reply at which a thread's page opens. */
+export const ChannelLink = ({ id, type, seq }) => html`<${IdLink} id=${id} name=${channelName(id, type)} href=${pageUrl("channels", { id, type, seq: threadOf(id, type) && seq })} />`;
 export const UserLink = ({ uid }) => (uid ? html`<${IdLink} id=${uid} href=${pageUrl("users", { uid })} />` : NOTHING);
 
 // If there are more users, the server returns one more than this.

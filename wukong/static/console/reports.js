@@ -7,6 +7,7 @@ import { messageKey, Summary } from "./extras.js";
 import { bytes, clock, typeName } from "./format.js";
 import { t } from "./i18n.js";
 import { ChannelLink, UserLink } from "./links.js";
+import { channelName } from "./threads.js";
 import { Badge, Loaded, Notice, useData, usePages } from "./ui.js";
 
 /** A report's copy is never longer, so it is shown whole. */
@@ -131,8 +132,8 @@ export function Report({ counted, buttons }) {
   return html`<${Loaded} data=${data}>${(row) => row.said.length > 0 && html`<${LoadedReport} row=${row} pager=${data.pager}>${buttons(row)}<//>`}<//>`;
 }
 
-const LoadedReport = ({ row, pager, children }) => html`<article class="report" aria-label=${t("Message {n} in {id}", { n: row.message_seq, id: row.channel_id })}>
-  <header><h3><${ChannelLink} id=${row.channel_id} type=${row.channel_type} /></h3><small>${typeName(row.channel_type)} · #${row.message_seq}</small></header>
+const LoadedReport = ({ row, pager, children }) => html`<article class="report" aria-label=${t("Message {n} in {id}", { n: row.message_seq, id: channelName(row.channel_id, row.channel_type) })}>
+  <header><h3><${ChannelLink} id=${row.channel_id} type=${row.channel_type} seq=${row.message_seq} /></h3><small>${typeName(row.channel_type, row.channel_id)} · #${row.message_seq}</small></header>
   <${Conversation} row=${row} />
   <div class="decision">
     <h4>${t("Reports")} <${Badge}>${row.count}<//></h4>

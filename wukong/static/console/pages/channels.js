@@ -1,8 +1,10 @@
 import { html, useState } from "../view.js";
-import { get, openPage, post } from "../api.js";
+import { get, openPage, pageUrl, post } from "../api.js";
 import { actions, columns, UserList, TypeField } from "../columns.js";
-import { timeRange, clock, number, typeName } from "../format.js";
+import { timeRange, clock, NOTHING, number, typeName } from "../format.js";
 import { t } from "../i18n.js";
+import { ChannelLink } from "../links.js";
+import { channelName, threadOf } from "../threads.js";
 import { explainOrDelete, Restricted } from "./moderation.js";
 import { openDialog, Badge, Card, Empty, Facts, Field, Loaded, Search, Table, useData, usePages } from "../ui.js";
 
@@ -36,6 +38,7 @@ function askCreate() {
 
 export function Channels({ query, isAdmin, isOperator }) {
   const find = ({ id, type }) => openPage("channels", id && type ? { id, type } : { find: id });
+  const Page = threadOf(query.id, query.type) ? Thread : Channel;
   return html`
     <${Card} title=${t("Look up")} extra=${isAdmin && html`<button onClick=${askCreate}>${t("Create a channel")}</button>`}>
       <${Search} onSubmit=${find}>
@@ -43,7 +46,7 @@ export function Channels({ query, isAdmin, isOperator }) {
         <${TypeField} any value=${query.type} />
       <//>
     <//>
-    ${query.id ? html`<${Channel} id=${query.id} type=${Number(query.type)} isAdmin=${isAdmin} isOperator=${isOperator} />` : html`<${List} find=${query.find} />`}`;
+    ${query.id ? html`<${Page} id=${query.id} type=${Number(query.type)} seq=${Number(query.seq)} isAdmin=${isAdmin} isOperator=${isOperator} />` : html`<${List} find=${query.find} />`}`;
 }
 
 function List({ find }) {
@@ -57,7 +60,7 @@ function List({ find }) {
           empty=${is_partial ? t("No channel with recent messages.") : find ? t("No channel id starts with this text. The search is case-sensitive.") : t("No channels yet.")}
           columns=${[
             columns.channel(), columns.type(),
-            { label: t("Members"), kind: "num", cell: (row) => number(row.channel_type === PERSON ? 2 : row.members) },
+            { label: t("Members"), kind: "num", cell: (row) => (threadOf(row.channel_id, row.channel_type) ? NOTHING : number(row.channel_type === PERSON ? 2 : row.members)) },
             { label: t("Last message no."), kind: "num", cell: (row) => number(row.last_message_seq) },
             { label: t("Newest message"), kind: "time", cell: (row) => clock(row.last_timestamp * 1000) },
             { label: t("Slot"), kind: "num", cell: (row) => row.slot },
@@ -80,7 +83,7 @@ function askNotice(id, type, changed) {
   });
 }
 
-function Channel({ id, type, isAdmin, isOperator }) {
+function Channel({ id, type, seq, isAdmin, isOperator }) {
   const data = useData(() => fetchChannel(id, type));
   const [version, setVersion] = useState(0);
   const changed = () => {
@@ -104,11 +107,33 @@ function Channel({ id, type, isAdmin, isOperator }) {
               [t("Slot"), channel.slot],
             ]} />
           <//>
-          <${Messages} id=${id} type=${type} version=${version} isAdmin=${isAdmin} />
+          <${Messages} id=${id} type=${type} seq=${seq} version=${version} isAdmin=${isAdmin} />
           <${Muted} id=${id} type=${type} isAdmin=${isAdmin} />
           <${Members} id=${id} type=${type} isAdmin=${isAdmin && type !== PERSON} version=${version} changed=${changed} />`
         : html`<${Card}><${Empty}>${t("There is no channel {id} of type {type}.", { id, type: typeName(type) })}<//><//>`}
   <//>`;
+}
+
+/** A thread's root and replies. Its members and settings are those of its chat. */
+function Thread({ id, type, seq, isAdmin }) {
+  const { chat, rootId } = threadOf(id, type);
+  const data = useData(async () => (await get("/cluster/messages", { ...chat, message_id: rootId, limit: 1 })).data);
+  const rootSeq = data.value?.[0]?.message_seq;
+  const back = rootSeq && html`<a class="button" href=${pageUrl("channels", { id: chat.channel_id, type: chat.channel_type, seq: rootSeq })}>${t("Show the root in its chat")}</a>`;
+  return html`
+    <${Card} title=${channelName(id, type)}>
+      <${Facts} pairs=${[
+        [t("In the chat"), html`<${ChannelLink} id=${chat.channel_id} type=${chat.channel_type} />`],
+        [t("Type of the chat"), typeName(chat.channel_type)],
+        [t("Id of the root"), html`<span class="mono">${rootId}</span>`],
+      ]} />
+    <//>
+    <${Card} title=${t("Root message")} extra=${back} flush>
+      <${Loaded} data=${data}>
+        ${(rows) => html`<${Table} label=${t("Root message")} rows=${rows} empty=${t("The message no longer exists.")} columns=${messageColumns(isAdmin, data.reload)} />`}
+      <//>
+    <//>
+    <${Messages} id=${id} type=${type} seq=${seq} isAdmin=${isAdmin} title=${t("Replies, newest first")} />`;
 }
 
 function Members({ id, type, isAdmin, version, changed }) {
@@ -169,20 +194,23 @@ function Muted({ id, type, isAdmin }) {
   <//>`;
 }
 
-function Messages({ id, type, version, isAdmin }) {
+const messageColumns = (isAdmin, changed) => [
+  { label: t("No."), kind: "num", cell: (row) => number(row.message_seq) },
+  columns.from(), columns.time(), columns.content(), explainOrDelete({ isAdmin, changed }),
+];
+
+/** seq: the message with which the list starts, instead of the newest. */
+function Messages({ id, type, seq, version, isAdmin, title = t("Messages, newest first") }) {
   const data = usePages(async (before) => {
     // One message more shows whether there is another page.
-    const { data: rows } = await get("/cluster/messages", { channel_id: id, channel_type: type, offset_message_seq: before, limit: MESSAGES + 1 });
+    const { data: rows } = await get("/cluster/messages", { channel_id: id, channel_type: type, offset_message_seq: before || (seq && seq + 1), limit: MESSAGES + 1 });
     return { rows: rows.slice(0, MESSAGES), next: rows.length > MESSAGES && rows[MESSAGES - 1].message_seq };
   }, [version]);
-  return html`<${Card} title=${t("Messages, newest first")} flush>
+  const newest = seq > 0 && html`<span class="muted">${t("Up to no. {n}", { n: number(seq) })}</span><a class="button" href=${pageUrl("channels", { id, type })}>${t("Show the newest")}</a>`;
+  return html`<${Card} title=${title} extra=${newest} flush>
     <${Loaded} data=${data}>
       ${({ rows }) => html`
-        <${Table}
-          label=${t("Messages")}
-          rows=${rows}
-          columns=${[{ label: t("No."), kind: "num", cell: (row) => number(row.message_seq) }, columns.from(), columns.time(), columns.content(), explainOrDelete({ isAdmin, changed: data.reload })]}
-        />
+        <${Table} label=${t("Messages")} rows=${rows} columns=${messageColumns(isAdmin, data.reload)} />
         ${data.pager}`}
     <//>
   <//>`;

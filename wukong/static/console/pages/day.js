@@ -152,7 +152,7 @@ function Messages({ uid, since, until, isAdmin, changed }) {
           empty=${t(which === "all" ? "None on this day." : "None of the messages shown.")}
           columns=${[
             columns.time(),
-            { label: t("Channel and sender"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} /><br /><${UserLink} uid=${row.from_uid} />` },
+            { label: t("Channel and sender"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} seq=${row.message_seq} /><br /><${UserLink} uid=${row.from_uid} />` },
             columns.content(),
             { label: t("Result"), kind: "wide", cell: (row) => html`<${Result} sentence=${statuses[messageKey(row)]} />` },
             explainOrDelete({ isAdmin, uid, changed }),

@@ -1,10 +1,11 @@
 // Shows the result of GET /message/explain in sentences.
 import { html, useState } from "../view.js";
 import { get, openPage } from "../api.js";
-import { TypeField } from "../columns.js";
-import { UserLink } from "../links.js";
+import { TypeField, TYPES_TO_FIND } from "../columns.js";
+import { ChannelLink, UserLink } from "../links.js";
 import { clock, fillTemplate, toInputTime, NOTHING, number, typeName } from "../format.js";
 import { t } from "../i18n.js";
+import { channelName } from "../threads.js";
 import { Card, Facts, Field, Loaded, Notice, Search, Stat, Table, usePages } from "../ui.js";
 
 export function Explain({ query }) {
@@ -21,7 +22,7 @@ export function Explain({ query }) {
     <${Card} title=${t("Who received a message?")}>
       <${Search} label=${t("Explain")} onSubmit=${(values) => openPage("explain", values)}>
         <${Field} label=${t("Channel id")} name="id" value=${query.id} required />
-        <${TypeField} value=${query.type} />
+        <${TypeField} types=${TYPES_TO_FIND} value=${query.type} />
         <${Field} label=${t("Message no. (seq)")} name="seq" value=${query.seq} inputmode="numeric" pattern="[0-9]+" required hint=${t("The message's position in the channel: 1, 2, 3 and so on.")} />
         <${Field} label="uid" name="uid" value=${query.uid} hint=${t("Leave empty for all users.")} />
       <//>
@@ -44,7 +45,7 @@ function Explanation({ query }) {
         <${Stat} label=${t("By sync")} value=${number(counts.by_sync)} note=${counts.exact ? t("got no push") : t("at most")} />
       </dl>`}
       ${notes.map(({ template, values, level }) => html`<${Notice} tone=${TONES[level]}>${fillTemplate(template, values)}<//>`)}
-      <${Card} title=${t("Message {seq} of {id}, sent {time}", { seq: message.message_seq || message.message_idstr, id: channel_id, time: clock(message.sent_ms) })} flush>
+      <${Card} title=${t("Message {seq} of {id}, sent {time}", { seq: message.message_seq || message.message_idstr, id: channelName(channel_id, channel_type), time: clock(message.sent_ms) })} flush>
         <${Table}
           label=${t("Users")}
           rows=${users}
@@ -58,7 +59,8 @@ function Explanation({ query }) {
       <//>
       <${Card} title=${t("The message")}>
         <${Facts} pairs=${[
-          [t("Type"), typeName(channel_type)],
+          [t("Channel"), html`<${ChannelLink} id=${channel_id} type=${channel_type} seq=${message.message_seq} />`],
+          [t("Type"), typeName(channel_type, channel_id)],
           [t("From"), html`<${UserLink} uid=${message.from_uid} />`],
           [t("Sent"), clock(message.sent_ms)],
           [t("Message id"), html`<span class="mono">${message.message_idstr}</span>`],

@@ -4,6 +4,7 @@ import { columns, TypeField } from "../columns.js";
 import { ChannelLink } from "../links.js";
 import { clock, number, typeName } from "../format.js";
 import { t } from "../i18n.js";
+import { THREAD } from "../threads.js";
 import { explainOrDelete } from "./moderation.js";
 import { Card, Field, Loaded, Notice, Search, Table, toast, useData } from "../ui.js";
 
@@ -52,7 +53,7 @@ const fetchPage = (query, cursor) =>
     : get("/web/message/newest", { cursor });
 
 /** A search for a user names the chat of a reply, but explaining and deleting it need its thread. */
-const inOwnChannel = (row) => (row.thread_channel_id ? { ...row, channel_id: row.thread_channel_id, channel_type: 13, message_seq: row.thread_message_seq } : row);
+const inOwnChannel = (row) => (row.thread_channel_id ? { ...row, channel_id: row.thread_channel_id, channel_type: THREAD, message_seq: row.thread_message_seq } : row);
 
 /** Fetch the page after `previous`. A search for words skips empty pages, and ends with an empty one if its index lacks messages. */
 async function fetchNext(query, previous) {
@@ -98,7 +99,7 @@ function Found({ query, isAdmin, changed }) {
             empty=${isNewest ? (is_partial ? t("No recent messages.") : t("No messages yet.")) : cursor || isIncomplete ? t("Nothing yet.") : t("No matching messages.")}
             columns=${[
               columns.time(),
-              { label: t("Channel"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} /><small class="below">${typeName(row.channel_type)} · ${t("no. {n}", { n: row.message_seq })}</small>` },
+              { label: t("Channel"), cell: (row) => html`<${ChannelLink} id=${row.channel_id} type=${row.channel_type} seq=${row.message_seq} /><small class="below">${typeName(row.channel_type, row.channel_id)} · ${t("no. {n}", { n: row.message_seq })}</small>` },
               columns.from(), columns.content(query.text), explainOrDelete({ isAdmin, changed }),
             ]}
           />

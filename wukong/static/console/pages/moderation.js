@@ -6,6 +6,7 @@ import { DetailsButton, messageKey } from "../extras.js";
 import { clock, NOTHING, TYPES } from "../format.js";
 import { t } from "../i18n.js";
 import { Report } from "../reports.js";
+import { chatOf } from "../threads.js";
 import { operatorName } from "./changes.js";
 import { openDialog, Card, Empty, Field, Loaded, Table, useData, usePages } from "../ui.js";
 
@@ -92,7 +93,7 @@ export function Moderation({ isAdmin }) {
   const [channel, setChannel] = useState(null);
   const complaints = usePages((cursor) => get("/message/reported", { ...(channel ?? { per_channel: REPORTS_PER_CHANNEL }), limit: REPORTS_AT_ONCE, cursor }), [channel]);
   const showOnly = (row) => () => {
-    setChannel(row && { channel_id: row.channel_id, channel_type: row.channel_type });
+    setChannel(row && chatOf(row));
     complaints.restart();
   };
   const [sought, setSought] = useState("");
@@ -111,7 +112,7 @@ export function Moderation({ isAdmin }) {
     ${isAdmin && html`<button onClick=${() => askDismiss(row)}>${t("Keep it")}</button>`}
     ${isAdmin && row.timestamp && html`<button class="danger" onClick=${() => askDelete(row, complaints.reload)}>${t("Delete")}</button>`}
     ${isAdmin && row.from_uid && html`
-      <button class="danger" onClick=${restrict("mute", row.from_uid, row.channel_type === PERSON ? {} : row)}>${t("Mute sender")}</button>
+      <button class="danger" onClick=${restrict("mute", row.from_uid, chatOf(row).channel_type === PERSON ? {} : chatOf(row))}>${t("Mute sender")}</button>
       <button class="danger" onClick=${restrict("ban", row.from_uid)}>${t("Ban sender")}</button>`}
     ${!viewer.isModerator && html`<${DetailsButton} row=${row} isAdmin=${isAdmin} />`}
     ${!channel && row.channel_total > REPORTS_PER_CHANNEL && html`<button onClick=${showOnly(row)}>${t("All {n} in this channel", { n: row.channel_total })}</button>`}`;
