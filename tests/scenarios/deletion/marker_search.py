@@ -42,7 +42,6 @@ NOT_READ = {
         ),
     ),
     "no message's text, and tests/simulation/files judges them": ("/file/",),
-    "the story has no threads": ("/channel/thread/summaries",),
     "the demo's port": ("/chatdemo",),
     "static files": ("/docs", "/$", "/web/?$", "/web/static/"),
     "answered by plugins": ("/plugins/{plugin}",),
@@ -115,7 +114,9 @@ def _values(route: Operation, chat: Chat, uid: str, message: Sent | None) -> dic
     wide = {"limit": 100, "msg_count": 100, "extras": 1, "include_private": 1, "event_summary_mode": "full"}
     listed = [chat.seen_by(uid) | {"limit": 100}]
     values = channel | wide | {"uid": uid, "login_uid": uid, "items": listed, "channels": listed, "id": 1}
-    values["node_id"] = 1
+    values |= {"node_id": 1, "root_message_ids": [str(chat.root_id or 1)], "include_last_reply": 1}
+    if "root_message_ids" in names:
+        values |= chat.home.seen_by(uid)
     if route.path != "/message/search":
         values["text"] = uid
     values["message_seqs"] = list(range(1, 100))
@@ -139,13 +140,15 @@ def _user_calls(chat: Chat, uid: str) -> Iterator[tuple[str, Any, str, Chat | No
     # The cursors start at the beginning of the feeds, without and with reactions.
     cursors = [("changes", {"cursor": "0"}), ("changes", {"cursor": "0.0.0", "extras": 1})]
     for name, fields in [("history", {"limit": 100}), ("pins", {}), *cursors]:
-        yield "/user/call", {"uid": uid, "call": name, "body": chat.seen_by(uid) | fields}, uid, chat
+        yield "/user/call", {"uid": uid, "call": name, "body": chat.in_call_of(uid) | fields}, uid, chat
+    for name, fields in [("threads", {}), ("replies", {"after": "0"})] if chat.root_id else ():
+        yield "/user/call", {"uid": uid, "call": name, "body": chat.home.seen_by(uid) | fields}, uid, chat
 
 
 def _requests(route: Operation, story: Story) -> Iterator[tuple[str, Any, str, Chat | None]]:
     """Path and body of the requests for a route, with the user and the chat that each names."""
     names = _fields_of(route) or ({"channel_id", "channel_type"} if route.method == "GET" else set())
-    for chat in story.chats:
+    for chat in story.chats + story.threads:
         messages = [each for each in story.messages if each.chat == chat and not each.is_command]
         for uid in [chat.users[0], *(each for each in story.readers if each in chat.users or chat.group_id)]:
             if route.path == "/user/call":

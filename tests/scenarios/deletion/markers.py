@@ -4,11 +4,13 @@ import json
 import random
 import re
 from base64 import b64decode, b64encode
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from tests.support.http import Api
 from tests.support.wire import GROUP, PERSON
+from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.constants import THREAD
 
 WRITERS = ("ann", "ben", "cat")
 BOT = "bot"
@@ -33,14 +35,27 @@ class Chat:
     kind: int
     users: tuple[str, ...]
     group_id: str = ""
+    root_id: int = 0
+    """If set, this is the thread of that message in the chat."""
+
+    @property
+    def home(self) -> Chat:
+        return replace(self, root_id=0)
 
     def seen_by(self, uid: str) -> dict[str, Any]:
-        peer = next(each for each in self.users if each != uid)
-        return {"channel_id": self.group_id or peer, "channel_type": self.kind}
+        return self._named(self.group_id or next(each for each in self.users if each != uid))
+
+    def in_call_of(self, uid: str) -> dict[str, Any]:
+        return self.home.seen_by(uid) | ({"thread_root_message_id": str(self.root_id)} if self.root_id else {})
 
     @property
     def stored(self) -> dict[str, Any]:
-        return {"channel_id": self.group_id or "@".join(self.users), "channel_type": self.kind}
+        return self._named(self.group_id or "@".join(self.users))
+
+    def _named(self, name: str) -> dict[str, Any]:
+        if self.root_id:
+            return {"channel_id": Thread(ChannelId(self.kind, name), self.root_id).id, "channel_type": THREAD}
+        return {"channel_id": name, "channel_type": self.kind}
 
 
 @dataclass(eq=False)
@@ -59,6 +74,7 @@ class Sent:
     reactions: dict[str, str] = field(default_factory=dict)
     version: int = 0
     is_deleted: bool = False
+    is_trimmed: bool = False
     reported: set[str] = field(default_factory=set)
 
     @property
@@ -83,6 +99,7 @@ class Story:
         self.groups = [Chat(GROUP, WRITERS, "lunch"), Chat(GROUP, WRITERS, "office")]
         pairs = [("ann", "ben"), ("ben", "cat"), ("ann", "forgetful"), ("cat", "stalled"), ("ann", BOT)]
         self.chats = [*self.groups, *(Chat(PERSON, pair) for pair in pairs)]
+        self.threads: list[Chat] = []
         self.members = [*WRITERS, *LISTENERS, BOT]
         self.messages: list[Sent] = []
         self.deleted: dict[str, str] = {}
@@ -99,17 +116,20 @@ class Story:
     async def run(self, count: int) -> None:
         for group in self.groups:
             await self.api.create(group.group_id, self.members)
+        for chat in (self.groups[0], self.chats[2], self.chats[4]):
+            self.threads.append(await self.begin_thread(chat))
         # Each step is taken, and the last ones leave something of each kind to be found.
         steps = [self.STEPS[number % len(self.STEPS)] for number in range(count)]
         self.rng.shuffle(steps)
         for self._step in ["send", "send_stream"] * 4 + steps:
             await getattr(self, self._step)()
         await self.send_command(self.groups[0])
-        for group in self.groups:
-            await self.send_stream(group)
+        self.threads.append(await self.begin_thread(self.groups[1]))
+        for chat in (*self.groups, self.threads[-1]):
+            await self.send_stream(chat)
             await self.report(self.messages[-1])
             for step in (self.edit, self.react, self.pin, self.report):
-                await step(await self.send(group))
+                await step(await self.send(chat))
 
     def is_hidden(self, marker: str, uid: str, chat: Chat | None) -> bool:
         """Whether a user must not get a marker that others may see. chat: the one that the request names."""
@@ -138,7 +158,7 @@ class Story:
     # -- steps that write --
 
     async def send(self, chat: Chat | None = None, *, is_stream: bool = False, is_command: bool = False) -> Sent:
-        chat = chat or self.rng.choice(self.groups * 2 + self.chats)
+        chat = chat or self.rng.choice(self.groups * 2 + self.chats + self.threads * 2)
         sender = self.rng.choice([uid for uid in chat.users if uid in WRITERS])
         marker = self.new_marker("command" if is_command else "payload")
         request = {
@@ -153,6 +173,11 @@ class Story:
         seq = 1 + sum(each.chat == chat and each.is_command == is_command for each in self.messages)
         self.messages.append(Sent(chat, sender, request, str(data["message_id"]), seq, marker, is_command, is_stream))
         return self.messages[-1]
+
+    async def begin_thread(self, chat: Chat) -> Chat:
+        thread = replace(chat, root_id=int((await self.send(chat)).id))
+        await self.send(thread)
+        return thread
 
     async def send_command(self, chat: Chat | None = None) -> None:
         await self.send(chat or self.rng.choice(self.groups), is_command=True)
@@ -194,7 +219,9 @@ class Story:
 
     async def report(self, message: Sent | None = None) -> None:
         if message := message or self.choose():
-            await self.api.post("/message/report", message.chat.stored | {"message_seq": message.seq, "uid": "dan"})
+            # Only its two users can report in the thread of a one-to-one chat.
+            uid = next(each for each in message.chat.users if each != message.sender) if message.chat.root_id else "dan"
+            await self.api.post("/message/report", message.chat.stored | {"message_seq": message.seq, "uid": uid})
             message.reported.update(message.markers)
             self.in_reports |= message.reported
 
@@ -224,7 +251,7 @@ class Story:
         uid, chat = self.rng.choice(WRITERS), self.rng.choice(self.groups + self.chats)
         await self.until_done("/erase", chat.stored | {"uid": uid} | options)
         for message in self.messages:
-            if (message.chat, message.sender) == (chat, uid):
+            if (message.chat.home, message.sender) == (chat, uid):
                 self.delete_message(message)
         return uid, chat
 
@@ -236,6 +263,12 @@ class Story:
         for is_command in (False, True):
             log = [each for each in self.messages if (each.chat, each.is_command) == (chat, is_command)]
             for message in log[:-count]:
+                self.delete_message(message)
+                message.is_trimmed = True
+        for thread in (each for each in self.threads if each.home == chat):
+            [root] = [each for each in self.messages if (each.chat, int(each.id)) == (chat, thread.root_id)]
+            replies = [each for each in self.messages if each.chat == thread]
+            for message in replies if root.is_trimmed else replies[:-count]:
                 self.delete_message(message)
 
     async def until_done(self, path: str, body: dict[str, Any]) -> None:

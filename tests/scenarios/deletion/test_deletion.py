@@ -13,6 +13,7 @@ pytestmark = pytest.mark.cluster
 TEXTS = {"payload", "edit", "stream"}
 LIVE_MARKERS = {
     "/channel/messagesync": {*TEXTS, "reaction"},
+    "/channel/thread/summaries": {"payload"},
     "/conversation/sync": TEXTS,
     "/message/eventsync": {"stream"},
     "/message/reports": {"payload", "stream"},
@@ -49,6 +50,8 @@ async def test_deleted_markers_are_nowhere_and_live_ones_are_found(
     sightings = await search_markers(tmp_path, Story, seed, workers=workers, fronts=fronts)
     assert not sightings.faults, sightings.report()
     assert {place: kinds & sightings.kinds(place) for place, kinds in LIVE_MARKERS.items()} == LIVE_MARKERS
+    replies = {marker for each in sightings.story.messages if each.chat.root_id for marker in each.markers}
+    assert replies & sightings.story.deleted.keys() and replies & sightings.seen["/user/call"]
 
 
 async def test_planted_bugs_are_found(tmp_path: Path) -> None:

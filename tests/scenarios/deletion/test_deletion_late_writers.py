@@ -43,7 +43,8 @@ class LateStory(Story):
 
     async def erase_with_reactions(self) -> None:
         uid, chat = await self.erase_user(reactions=True)
-        markers = [each.reactions.pop(uid) for each in self.messages if each.chat == chat and uid in each.reactions]
+        in_chat = (each for each in self.messages if each.chat.home == chat)
+        markers = [each.reactions.pop(uid) for each in in_chat if uid in each.reactions]
         self.in_change_events.update(markers)
         self.delete(*markers)
 
