@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.cluster.control_fakes import ReconcilerEnvironment, voters
+from tests.support.clock import replace_sleep
 from wukong.channel.commands import StartNodeRemoval
-from wukong.cluster import leader_balancer
 from wukong.cluster.leader_balancer import LeaderBalancer, LeaderBalancerOptions, preferred_leaders
 from wukong.cluster.leader_ranking import Fitness, LeaderRanking
 from wukong.raft.log import Member
@@ -60,7 +60,7 @@ class Environment(ReconcilerEnvironment):
             self.pass_time(seconds)
             await sleep(0)
 
-        monkeypatch.setattr(leader_balancer.asyncio, "sleep", pass_time)
+        replace_sleep(monkeypatch, pass_time)
 
     def update_ranking(self) -> None:
         now, nodes = self.clock.monotonic(), (1, 2, 3)
@@ -83,7 +83,8 @@ class Environment(ReconcilerEnvironment):
 
 
 @pytest.fixture
-async def env(monkeypatch: pytest.MonkeyPatch) -> Environment:
+async def env(monkeypatch: pytest.MonkeyPatch, idle_time: None) -> Environment:
+    """idle_time: `transfer_all_slots` has a timeout on the event loop's clock."""
     return Environment(monkeypatch)
 
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from tests.support.clock import FakeClock
+from tests.support.clock import FakeClock, replace_sleep
 from tests.support.stack import Stack
 from tests.support.waiting import run_pending
 from wukong.channel.commands import SetToken
@@ -71,7 +71,7 @@ async def flood(monkeypatch: pytest.MonkeyPatch) -> Flood:
         clock.advance(delay_s)
         await sleep(0)
 
-    monkeypatch.setattr(asyncio, "sleep", pause)
+    replace_sleep(monkeypatch, pause)
     monkeypatch.setattr(time, "thread_time", clock.monotonic)
     return Flood(Stack(), clock)
 
@@ -101,7 +101,7 @@ def crowd(flood: Flood, monkeypatch: pytest.MonkeyPatch) -> Flood:
             for _ in range(10):
                 await sleep(CALL_S / 10)
 
-    monkeypatch.setattr(asyncio, "sleep", pause)
+    replace_sleep(monkeypatch, pause)
     monkeypatch.setattr(call_scheduler, "_WAIT_S", 0)
     monkeypatch.setattr(call_scheduler, "LONG_BURST_S", BURST_S)
     return flood

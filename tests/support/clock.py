@@ -1,8 +1,12 @@
 """Clocks for tests: manual, without process pauses, and idle time only."""
 
 import asyncio
+import threading
 import time
+from collections.abc import Awaitable, Callable
 from typing import Any
+
+import pytest
 
 from wukong.util.clock import SystemClock
 
@@ -29,6 +33,16 @@ class FakeClock:
 
     def monotonic(self) -> float:
         return 100 + (self.ms - self._jumped_ms - START_MS) / 1000
+
+
+def replace_sleep(monkeypatch: pytest.MonkeyPatch, fake: Callable[[float], Awaitable[None]]) -> None:
+    """Replace `asyncio.sleep` only in this thread, so that event loops in other threads can't move a test's clock."""
+    real, thread = asyncio.sleep, threading.current_thread()
+
+    def sleep(delay_s: float) -> Awaitable[None]:
+        return fake(delay_s) if threading.current_thread() is thread else real(delay_s)
+
+    monkeypatch.setattr(asyncio, "sleep", sleep)
 
 
 class SteadyClock(SystemClock):
