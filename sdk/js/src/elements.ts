@@ -1,10 +1,10 @@
 /** The custom elements <wukong-chat> and <wukong-inbox>. Importing this module in a browser registers them. */
 import { WukongChatElement } from "./elements/chat-element.js";
 import { WukongInboxElement } from "./elements/inbox-element.js";
-import type { ChatChangeEvent, ElementEvents, MessageMenuEvent } from "./elements/options.js";
+import type { ChatChangeEvent, ElementEvents, MessageMenuEvent, ThreadChangeEvent } from "./elements/options.js";
 
 export type { Action, AnyAction, Texts } from "./elements/options.js";
-export { type ChatChangeEvent, type MessageMenuEvent, WukongChatElement, WukongInboxElement };
+export { type ChatChangeEvent, type MessageMenuEvent, type ThreadChangeEvent, WukongChatElement, WukongInboxElement };
 
 declare global {
   interface HTMLElementTagNameMap {

@@ -34,11 +34,11 @@ class Page {
     this.#world = world;
   }
 
-  /** Starts a client, and adds an element with these properties. By default it shows the group "team". */
-  async open({ tag = "wukong-chat", options, ...properties } = {}) {
+  /** Starts a client, and adds an element with these properties. By default it shows the group "team". grants: further calls. */
+  async open({ tag = "wukong-chat", options, grants = [], ...properties } = {}) {
     const profiles = async (ids) => Object.fromEntries(ids.map((id) => [id, { name: NAMES[id] }]));
     ({ client: this.client, chat: this.chat } = await this.#world.start({ profiles, ...options }));
-    await this.grant(GRANTS);
+    await this.grant([...GRANTS, ...grants]);
     this.element = document.createElement(tag);
     Object.assign(this.element, { client: this.client, channel: "team", channelType: 2 }, properties);
     document.body.append(this.element);

@@ -31,11 +31,12 @@ export function chatWith(messages, fields = {}) {
     marks: [],
   };
   const markRead = async (message) => void chat.marks.push(message?.messageSeq ?? "all");
-  return Object.assign(chat, { messages, lastMessage: messages.at(-1), markRead }, fields);
+  return Object.assign(chat, { home: chat, messages, lastMessage: messages.at(-1), markRead }, fields);
 }
 
 export function createContext(host = {}) {
   const client = { uid: "ann", state: "connected", isLoaded: true, profile: (uid) => ({ name: uid.toUpperCase() }) };
+  client.supports = () => false;
   const words = new Words(client, "en", undefined);
   return {
     client,

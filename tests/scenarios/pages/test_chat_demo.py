@@ -104,6 +104,8 @@ async def test_the_sample_opens_and_one_click_adds_a_member_who_gets_the_next_me
         await expect(alice.locator(".heading")).to_contain_text("3 members, 2 online")
         await expect(alice.locator(".day")).to_have_count(1)
         await expect(alice.locator(".sender")).to_have_text(["Bob", "Carol", "Bob"])
+        await expect(line(alice, "Checklist").locator(".replies")).to_contain_text("3 replies")
+        await expect(alice.get_by_role("list", name="Unread threads")).to_contain_text("2 unread")
         assert await visit.faults_of_accessibility() == []
 
         await visit.page.get_by_role("button", name="Try it").click()

@@ -60,7 +60,9 @@ async def test_the_demo_shows_edits_and_recalls_everywhere_also_after_a_reconnec
         for place in (chat(ann, "ben"), chat(ben, "ann"), preview):
             await expect(place).to_contain_text("<b>one</b>?")
         await choose(line(ben, "second"))
-        await expect(ben.get_by_role("menuitem")).to_have_text(["Reply", "Copy text", "Pin", "Why did they get it?"])
+        await expect(ben.get_by_role("menuitem")).to_have_text(
+            ["Reply", "Reply in thread", "Copy text", "Pin", "Why did they get it?"]
+        )
         await visit.page.keyboard.press("Escape")
 
         # The phone misses the hints about a recall and an erasure.

@@ -139,13 +139,13 @@ async def test_an_app_chooses_the_reactions_and_removes_items_with_their_shortcu
         items, toolbar = ann.get_by_role("menuitem"), line(ann, "homework").locator(".toolbar button")
         await choose(line(ann, "homework"), "Pin")
         await expect(button(ann, "Unpin")).to_be_visible()
-        await expect(toolbar).to_have_count(3)
+        await expect(toolbar).to_have_count(4)
         await ann.evaluate(
             """(inbox, teacher) => {
                 inbox.features = 'members'
                 inbox.reactions = ['✅', '❓']
                 inbox.allowAction = ({ name, uid }) =>
-                    name === 'block' ? uid !== teacher : !['reply', 'edit', 'unpin'].includes(name)
+                    name === 'block' ? uid !== teacher : !['reply', 'replyInThread', 'edit', 'unpin'].includes(name)
                 inbox.addEventListener('messagemenu', ({ detail }) => {
                     detail.items.push({ label: `Own after ${detail.items.length}` })
                 })

@@ -88,7 +88,7 @@ async def wait_for_content(inbox: Locator, seq: int) -> dict[str, Any]:
 async def test_a_reply_is_recorded_by_keyboard_beside_a_typed_text(site: Site, ann: Locator) -> None:
     keyboard = ann.page.keyboard
     await button(ann, "Message actions").press("Enter")
-    await ann.get_by_role("menuitem", name="Reply").click()
+    await ann.get_by_role("menuitem", name="Reply", exact=True).click()
     await keyboard.type("half a sent")
     await keyboard.press("Tab")
     await keyboard.press("Enter")

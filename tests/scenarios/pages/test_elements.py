@@ -249,7 +249,7 @@ async def test_a_menu_offers_only_what_is_granted_and_the_items_of_the_app(tmp_p
             await ann.page.evaluate("""inbox.addEventListener("messagemenu", ({ detail: { items, message } }) =>
                 items.push({ label: "Star", run: () => (document.title = message.text) }))""")
             for words in ("mine", "theirs"):
-                await expect_menu(line(ann, words), "Reply", "Copy text", "Star")
+                await expect_menu(line(ann, words), "Reply", "Reply in thread", "Copy text", "Star")
             await choose(line(ann, "theirs"), "Star")
             await expect(ann.page).to_have_title("theirs")
 
@@ -410,7 +410,7 @@ async def test_on_a_chinese_phone_enter_ends_the_input_and_a_long_press_opens_th
         await expect(ann.get_by_role("menu")).to_be_in_viewport(ratio=1)
         await device.send("Input.dispatchTouchEvent", {"type": "touchEnd", "touchPoints": []})
         await site.check_accessibility()
-        await ann.get_by_role("menuitem", name="回复").click()
+        await ann.get_by_role("menuitem", name="回复", exact=True).click()
         await button(ann, "返回会话列表").click()
         await chat(ann, "Team").click()
         await expect(ann.locator(".subject")).to_contain_text("回复 Ben")

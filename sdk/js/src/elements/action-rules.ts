@@ -1,5 +1,6 @@
 /** The rules for which actions the menus and their shortcuts offer. They use no DOM. */
 import { LIVE_TYPES, PERSON } from "../client/channel.js";
+import { TYPES_WITH_THREADS } from "../client/threads/thread-ids.js";
 import type { Chat, Message } from "../wukong-client.js";
 import { type Context, callApp, hasFeature, mayChange } from "./context.js";
 import type { Action, ActionName, AnyAction } from "./options.js";
@@ -16,7 +17,7 @@ export interface Abilities {
 
 /** Whether the app's `allowAction` keeps an action. A function that throws removes it. */
 export function isAllowed({ host: { allowAction } }: Context, action: AnyAction): boolean {
-  // Only an app that has enabled a feature gets the names that `Action` lacks.
+  // `Action` lacks the later names, so that an app's exhaustive checks of it still compile.
   return !allowAction || Boolean(callApp(() => allowAction(action as Action)));
 }
 
@@ -41,6 +42,11 @@ export function mayJoinReaction(context: Context, chat: Chat, message: Message, 
   return isOffered && mayReact(context, chat) && isAllowedOn(context, "react", chat, message);
 }
 
+/** Whether the messages of this chat can have threads. */
+export function offersThreads({ client }: Context, chat: Chat): boolean {
+  return client.supports("threads") && TYPES_WITH_THREADS.includes(chat.type);
+}
+
 /** Returns the actions on a message, in the order of its menu. */
 export function listMessageActions(context: Context, chat: Chat, message: Message, abilities: Abilities) {
   const { client } = context;
@@ -50,6 +56,7 @@ export function listMessageActions(context: Context, chat: Chat, message: Messag
   const possible = {
     react: isStored && mayReact(context, chat) && listReactions(context).length > 0,
     reply: isStored && abilities.mayWrite,
+    replyInThread: isStored && abilities.mayWrite && offersThreads(context, chat),
     copy: message.text !== "" && abilities.canCopy,
     edit: abilities.mayEdit,
     pin: mayPin && !isPinned && mayChange(context, "pin"),

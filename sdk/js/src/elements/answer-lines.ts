@@ -37,7 +37,8 @@ export function drawAnswerLines(context: Context, chat: Chat): VNode {
 function drawLine(context: Context, chat: Chat, answer: PendingAnswer, index: number): VNode {
   const { words, notices } = context;
   const name = words.nameUser(answer.botUid);
-  const id = `answer-${index}`;
+  // A thread beside the chat has such lines too.
+  const id = `answer-${chat.type}-${index}`;
   const onclick = () => {
     // The button is about to go.
     context.focusChat();

@@ -1,6 +1,6 @@
 /** The element <wukong-chat>: its properties, and its life in a page. */
 import { PERSON, SYSTEM_UID } from "../client/channel.js";
-import type { Chat, Message, WukongClient } from "../wukong-client.js";
+import type { Chat, Message, Thread, WukongClient } from "../wukong-client.js";
 import type { ActionFilter, MarkdownScope, MessageRenderer, Texts, UrlFilter } from "./options.js";
 import { getStyleSheets } from "./styles/sheet.js";
 import { View } from "./view.js";
@@ -37,11 +37,14 @@ export class WukongChatElement extends Base {
   /** Exists while the element is in a page and has a client. */
   #view: View | undefined;
   #announcedChat: Chat | null = null;
+  #announcedThread: Thread | null = null;
   /**
    * The chat that the user has opened instead of the app's; null if they have closed it. It never changes the attributes:
    * a framework sets only those that it has changed itself, so its id would be paired with the user's type.
    */
   #choice: Pick<Chat, "id" | "type"> | null | undefined;
+  /** The thread that the user has opened. It outlasts an app's copying of its chat's id into the attributes. */
+  #chosenThread: Thread | undefined;
   #isDue = false;
 
   /** The client whose chats the element shows. The element neither starts nor stops it. */
@@ -60,7 +63,7 @@ export class WukongChatElement extends Base {
     this.#updateSoon();
   }
 
-  /** The id of the chat to open: a uid, or a group's id. The user's choice changes only `chat`. */
+  /** The id of the chat to open: a uid, a group's id, or a thread's id with the type 13. The user's choice changes only `chat`. */
   get channel(): string | null {
     return this.getAttribute("channel");
   }
@@ -84,8 +87,22 @@ export class WukongChatElement extends Base {
     this.setAttribute("channel-type", `${type ?? PERSON}`);
   }
 
-  /** The open chat. */
+  /** The open chat. While a thread is open, this is the thread's chat. */
   get chat(): Chat | null {
+    return this.#named?.home ?? null;
+  }
+
+  /** The thread that is open beside the chat. */
+  get thread(): Thread | null {
+    const named = this.#named;
+    if (named?.parent) {
+      return named as Thread;
+    }
+    return this.#chosenThread?.parent === named ? this.#chosenThread : null;
+  }
+
+  /** The chat that the user has chosen, or else the chat or thread of the attributes. */
+  get #named(): Chat | null {
     const open = this.#choice === undefined ? { id: this.channel, type: this.channelType } : this.#choice;
     return this.#client && open?.id ? this.#client.chat(open.id, open.type) : null;
   }
@@ -167,17 +184,17 @@ export class WukongChatElement extends Base {
     this.#view?.refreshMembers();
   }
 
-  /** Opens the chat of a message, such as a search hit, and scrolls to it. The element shows a failure itself. */
+  /** Opens the chat or thread of a message, such as a search hit, and scrolls to it. The element shows a failure itself. */
   async showMessage(message: Pick<Message, "channelId" | "channelType" | "messageSeq">): Promise<void> {
-    this.#open(message.channelId, message.channelType);
+    this.#open(this.#client?.chat(message.channelId || SYSTEM_UID, message.channelType) ?? null);
     this.#update();
     await this.#view?.showMessage(message.messageSeq);
   }
 
-  /** Moves the focus to the message field, or on a touch screen to the messages. */
+  /** Moves the focus to the message field, or on a touch screen to the messages. An open thread comes first. */
   override focus(): void {
     this.#update();
-    this.#view?.focusChat();
+    this.#view?.focusOpen();
   }
 
   /** @internal */
@@ -211,16 +228,16 @@ export class WukongChatElement extends Base {
     this.#updateSoon();
   }
 
-  #open(id: string, type: number): void {
-    this.#choice = { id: id || SYSTEM_UID, type };
+  #open(chat: Chat | null): void {
+    this.#choice = chat && { id: chat.home.id || SYSTEM_UID, type: chat.home.type };
+    this.#chosenThread = chat?.parent ? (chat as Thread) : undefined;
   }
 
   #choose = (chat: Chat | null): void => {
+    this.#open(chat);
     if (chat) {
-      this.#open(chat.id, chat.type);
       this.focus();
     } else {
-      this.#choice = null;
       this.#updateSoon();
     }
   };
@@ -238,13 +255,21 @@ export class WukongChatElement extends Base {
     const client = (this.isConnected && this.#client) || undefined;
     if (client !== this.#view?.client) {
       this.#view?.close();
-      this.#view = client && new View(this, client, this.#updateSoon, this.hasList ? this.#choose : undefined);
+      this.#view = client && new View(this, client, this.#updateSoon, this.#choose);
+    }
+    if (this.#chosenThread?.parent !== this.#named) {
+      this.#chosenThread = undefined;
     }
     this.#view?.draw(this.#texts);
     const { chat } = this;
     if (this.isConnected && chat !== this.#announcedChat) {
       this.#announcedChat = chat;
       this.dispatchEvent(new CustomEvent("chatchange", { bubbles: true, detail: { chat } }));
+    }
+    const { thread } = this;
+    if (this.isConnected && thread !== this.#announcedThread) {
+      this.#announcedThread = thread;
+      this.dispatchEvent(new CustomEvent("threadchange", { bubbles: true, detail: { thread } }));
     }
   }
 }

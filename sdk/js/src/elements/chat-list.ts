@@ -7,6 +7,7 @@ import { type Child, h, RowCache, type VNode } from "./dom.js";
 import { drawIcon } from "./icons.js";
 import { handleListKey } from "./list-keys.js";
 import { SearchBox } from "./panels/search-box.js";
+import { drawUnreadThreads } from "./threads/unread-threads.js";
 
 const PAGE_COUNT = 50;
 const NEAR_END_PX = 400;
@@ -35,7 +36,7 @@ export class ChatList {
       {},
       h("slot", { name: "list-header" }),
       this.search.draw(h("slot", { name: "list-actions" })),
-      h("slot", { name: "list" }, this.#drawChats()),
+      h("slot", { name: "list" }, drawUnreadThreads(this.#context), this.#drawChats()),
     );
   }
 

@@ -68,6 +68,11 @@ export function isTouchScreen(): boolean {
   return matchMedia("(pointer: coarse)").matches;
 }
 
+/** Returns the selector of what takes the focus in a chat. On a touch screen, the field's keyboard would cover the chat. */
+export function findChatFocus(): string {
+  return isTouchScreen() ? ".log" : "textarea";
+}
+
 /** Whether a key belongs to an input method. Safari ends the composition first, so there only the key's code tells. */
 export function isForInputMethod(press: KeyPress): boolean {
   return press.isComposing || press.keyCode === INPUT_METHOD_KEY_CODE;

@@ -140,6 +140,6 @@ export class Notices {
 
   #showsChat({ channelId, channelType }: ChatName): boolean {
     const { client, host, choose } = this.#context;
-    return Boolean(choose) || client.chat(channelId, channelType) === host.chat;
+    return Boolean(choose) || client.chat(channelId, channelType).home === host.chat;
   }
 }

@@ -1,5 +1,5 @@
 /** The types of the elements' properties and events. */
-import type { Chat, Message } from "../wukong-client.js";
+import type { Chat, Message, Thread } from "../wukong-client.js";
 import type { ENGLISH } from "./texts/en.js";
 
 export type TextName = keyof typeof ENGLISH;
@@ -17,11 +17,15 @@ export type MessageRenderer = (message: Message) => Node | string | null | undef
 /** The element shows another chat, or none. */
 export type ChatChangeEvent = CustomEvent<{ chat: Chat | null }>;
 
+/** The element shows another thread beside its chat, or none. */
+export type ThreadChangeEvent = CustomEvent<{ thread: Thread | null }>;
+
 /** The menu of a message is about to open. It also shows the items that a listener adds to `items`. */
 export type MessageMenuEvent = CustomEvent<{ message: Message; items: { label: string; run: () => unknown }[] }>;
 
 export interface ElementEvents {
   chatchange: ChatChangeEvent;
+  threadchange: ThreadChangeEvent;
   messagemenu: MessageMenuEvent;
 }
 
@@ -49,7 +53,7 @@ export type ActionName =
 /** An item that a menu is about to offer. Later versions may add names. */
 export interface Action {
   readonly name: ActionName;
-  /** The open chat. */
+  /** The open chat, or for a reply its thread. */
   readonly chat: Chat;
   /** The message whose menu offers the item. Other menus have none. */
   readonly message?: Message | undefined;
@@ -58,11 +62,11 @@ export interface Action {
 }
 
 /**
- * An `Action`, or an item that only an optional feature adds. To compare `name` with "deleteChat", give the parameter of
- * your `allowAction` this type.
+ * An `Action`, or an item that a feature adds. To compare `name` with "deleteChat" or "replyInThread",
+ * give the parameter of your `allowAction` this type.
  */
 export interface AnyAction extends Omit<Action, "name"> {
-  readonly name: ActionName | "deleteChat" | (string & {});
+  readonly name: ActionName | "deleteChat" | "replyInThread" | (string & {});
 }
 
 export type ActionFilter = (action: Action) => boolean;

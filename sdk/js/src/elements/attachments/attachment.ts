@@ -18,11 +18,12 @@ export class Attachments {
   #context: Context;
   #pictures = new PictureLoader(true);
 
-  constructor(context: Context, chat: Chat) {
+  /** listMessages: returns the messages whose pictures the viewer pages through. */
+  constructor(context: Context, chat: Chat, listMessages = () => chat.messages) {
     this.#context = context;
     this.failures = new LoadFailures(context, chat);
     this.players = new Players(this.failures, this.#pictures, context.redraw);
-    this.viewer = new Viewer(context, chat);
+    this.viewer = new Viewer(context, chat, listMessages);
   }
 
   close(): void {

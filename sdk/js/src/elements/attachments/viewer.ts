@@ -25,7 +25,7 @@ function measureSlide(slides: HTMLElement): number {
 
 export class Viewer {
   #context: Context;
-  #chat: Chat;
+  #listMessages: () => readonly Message[];
   /** The bubble keeps its cover if only the whole picture fails. */
   #failures: LoadFailures;
   #loader = new PictureLoader(false);
@@ -42,9 +42,9 @@ export class Viewer {
   /** The user has chosen a picture since the last drawing. */
   #isOpening = false;
 
-  constructor(context: Context, chat: Chat) {
+  constructor(context: Context, chat: Chat, listMessages: () => readonly Message[]) {
     this.#context = context;
-    this.#chat = chat;
+    this.#listMessages = listMessages;
     this.#failures = new LoadFailures(context, chat);
     this.#zoom = new Zoom(context.redraw, this.hide);
   }
@@ -128,7 +128,7 @@ export class Viewer {
   }
 
   #listSlides(mayShow: (message: Message) => boolean): Slide[] {
-    return this.#chat.messages.flatMap((message) => {
+    return this.#listMessages().flatMap((message) => {
       const isListed = message.image && (message.key === this.#key || mayShow(message));
       const picture = isListed && describeAttachment(this.#context, message);
       return picture && picture.kind === "picture" ? [{ message, picture }] : [];

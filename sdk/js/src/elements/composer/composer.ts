@@ -55,7 +55,8 @@ export class Composer {
   }
 
   get #hasBlocked(): boolean {
-    return this.#chat.type === PERSON && this.#context.client.blocked.includes(this.#chat.id);
+    const { id, type } = this.#chat.home;
+    return type === PERSON && this.#context.client.blocked.includes(id);
   }
 
   mayEdit(message: Message): boolean {
@@ -142,6 +143,7 @@ export class Composer {
 
   #drawField(): VNode {
     const { words } = this.#context;
+    const purpose = this.#chat.parent ? "replyInThread" : "message";
     const followCaret = (event: Event) => this.#suggestions.update(event.target as HTMLTextAreaElement);
     return h("textarea", {
       ref: (field: HTMLTextAreaElement) => {
@@ -149,8 +151,8 @@ export class Composer {
       },
       rows: 1,
       enterkeyhint: isTouchScreen() ? "enter" : "send",
-      placeholder: words.get("placeholder"),
-      "aria-label": words.get(this.#draft.editing ? "editing" : "message"),
+      placeholder: words.get(this.#chat.parent ? "replyPlaceholder" : "placeholder"),
+      "aria-label": words.get(this.#draft.editing ? "editing" : purpose),
       ...this.#suggestions.fieldProps,
       oninput: this.#onInput,
       onkeydown: this.#onKeyDown,
@@ -205,7 +207,7 @@ export class Composer {
   /** Says why the user cannot write. */
   #drawObstacle(): Child[] {
     const { client, words, notices } = this.#context;
-    const { id, mutedUntil, isDisbanded } = this.#chat;
+    const { id, mutedUntil, isDisbanded } = this.#chat.home;
     if (client.state === "stopped") {
       return [];
     }

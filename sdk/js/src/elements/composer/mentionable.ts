@@ -51,7 +51,12 @@ export class Mentionable {
   async load(isSearching: () => boolean): Promise<void> {
     const { client } = this.#context;
     const members = this.#members;
-    if (this.#isLoading || this.#chat.type === PERSON || client.state !== "connected" || !client.supports("members")) {
+    if (
+      this.#isLoading ||
+      this.#chat.home.type === PERSON ||
+      client.state !== "connected" ||
+      !client.supports("members")
+    ) {
       return;
     }
     this.#isLoading = true;
@@ -78,8 +83,8 @@ export class Mentionable {
   #addOthers(members: readonly string[]): string[] {
     const { client } = this.#context;
     const chat = this.#chat;
-    if (chat.type === PERSON) {
-      return [chat.id];
+    if (chat.home.type === PERSON) {
+      return [chat.home.id];
     }
     const senders = chat.messages.slice(-RECENT_MESSAGES_COUNT).map((each) => each.fromUid);
     const uids = [...new Set([...senders.reverse(), ...members])].filter((uid) => uid && uid !== client.uid);

@@ -25,6 +25,7 @@ export class Recorder {
   #onSent: () => void;
   /** The latest one that was started here. Another element may show the same draft. */
   #started: Recording | undefined;
+  #bar: HTMLElement | undefined;
 
   constructor(context: Context, chat: Chat, onSent: () => void) {
     this.#context = context;
@@ -47,8 +48,7 @@ export class Recorder {
     if (!this.#started || this.#started.state === "stopped") {
       return;
     }
-    const bar = this.#context.host.shadowRoot?.querySelector(".recorder");
-    if (!this.#isEnabled || !bar?.checkVisibility({ opacityProperty: true, visibilityProperty: true })) {
+    if (!this.#isEnabled || !this.#bar?.checkVisibility({ opacityProperty: true, visibilityProperty: true })) {
       this.interrupt();
     }
   }
@@ -74,7 +74,7 @@ export class Recorder {
     };
     return h(
       `div.recorder.${state}`,
-      { role: "group", "aria-label": words.get("voiceMessage"), onkeydown },
+      { ref: this.#setBar, role: "group", "aria-label": words.get("voiceMessage"), onkeydown },
       drawIcon("microphone"),
       h("strong", { role: "timer" }, formatLength(second)),
       h("span.state", { role: "status" }, words.get(describeState(recording))),
@@ -86,6 +86,10 @@ export class Recorder {
       }),
     );
   }
+
+  #setBar = (bar: HTMLElement): void => {
+    this.#bar = bar;
+  };
 
   #start = async (): Promise<void> => {
     const draft = this.#draft;

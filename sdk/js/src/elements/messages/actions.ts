@@ -17,13 +17,15 @@ const LAST_ACTIONS = ["discard", "report", "recall", "block", "unblock"];
 /** The reason that operators see, and the text for the user. */
 const REPORT_REASONS = { spam: "reportSpam", abuse: "reportAbuse", other: "reportOther" } as const;
 
+export type MessageField = Pick<Composer, "mayWrite" | "mayEdit" | "begin">;
+
 export class MessageActions {
   readonly jumpTo: (seq: number) => void;
   #context: Context;
   #chat: Chat;
-  #composer: Composer;
+  #composer: MessageField;
 
-  constructor(context: Context, chat: Chat, composer: Composer, jumpTo: (seq: number) => void) {
+  constructor(context: Context, chat: Chat, composer: MessageField, jumpTo: (seq: number) => void) {
     this.jumpTo = jumpTo;
     this.#context = context;
     this.#chat = chat;
@@ -62,6 +64,8 @@ export class MessageActions {
       {},
       names.includes("react") && h("button.round.clipped", { ...shortcut, onclick: like }, emoji),
       names.includes("reply") && drawIconButton("reply", words.get("reply"), { ...shortcut, onclick: reply }),
+      names.includes("replyInThread") &&
+        drawIconButton("thread", words.get("replyInThread"), { ...shortcut, onclick: () => this.#openThread(message) }),
       drawIconButton("more", words.get("messageActions"), {
         class: "more",
         tabindex: isTabStop ? 0 : -1,
@@ -119,6 +123,10 @@ export class MessageActions {
     });
   }
 
+  #openThread(root: Message): void {
+    this.#context.open(this.#chat.thread(root));
+  }
+
   #openMenu(message: Message, anchor: HTMLElement): void {
     const { host, words, menu } = this.#context;
     const detail = { message, items: [] as MenuItem[] };
@@ -151,6 +159,7 @@ export class MessageActions {
     const recall = { ...removal, label: words.get("recall"), run: () => chat.recall(message) };
     return {
       reply: { label: words.get("reply"), icon: "reply", run: () => this.#composer.begin({ replyTo: message }) },
+      replyInThread: { label: words.get("replyInThread"), icon: "thread", run: () => this.#openThread(message) },
       copy: { label: words.get("copy"), icon: "copy", run: copy },
       edit: { label: words.get("edit"), icon: "edit", run: () => this.#composer.begin({ edited: message }) },
       pin: { label: words.get("pin"), icon: "pin", run: () => chat.pin(message) },

@@ -33,7 +33,11 @@ function hasUsableKeys({ keys, wrapper }: Content, present: Keys): boolean {
   );
 }
 
+let listsCount = 0;
+
 export class AppContents {
+  /** A root is in two lists, and needs a slot in each. */
+  #slotPrefix = `message-${listsCount++}`;
   #host: Host;
   #chat: Chat;
   #redraw: () => void;
@@ -85,7 +89,7 @@ export class AppContents {
       return undefined;
     }
     const wrapper = old?.parentNode === this.#host ? old : this.#host.appendChild(document.createElement("div"));
-    wrapper.slot = `message-${message.key}`;
+    wrapper.slot = `${this.#slotPrefix}-${message.key}`;
     // A player that stops can take a renewed key. These events don't bubble.
     wrapper.addEventListener("ended", this.#redraw, true);
     wrapper.addEventListener("error", this.#redraw, true);

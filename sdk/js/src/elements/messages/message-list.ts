@@ -1,5 +1,6 @@
 /** The scrolling list of a chat's messages. It decides where to scroll, and when to load more. */
-import type { Chat, Message } from "../../wukong-client.js";
+import type { Chat, Message, Thread } from "../../wukong-client.js";
+import { offersThreads } from "../action-rules.js";
 import { Attachments } from "../attachments/attachment.js";
 import type { Composer } from "../composer/composer.js";
 import type { Context } from "../context.js";
@@ -7,6 +8,7 @@ import { drawBadge, drawIconButton, drawSpinner } from "../controls.js";
 import { type Child, h, type VNode } from "../dom.js";
 import { drawIcon } from "../icons.js";
 import { handleListKey } from "../list-keys.js";
+import { ThreadRoot } from "../threads/thread-root.js";
 import { findWindow } from "../windows.js";
 import { MessageActions } from "./actions.js";
 import { Announcer } from "./announcer.js";
@@ -34,6 +36,8 @@ export class MessageList {
   #marker: ReadMarker;
   #attachments: Attachments;
   #rows: Rows;
+  /** Only a thread has it. */
+  #root: ThreadRoot | undefined;
   #older: Pager;
   #newer: Pager;
   #announcer: Announcer;
@@ -54,6 +58,7 @@ export class MessageList {
     this.#marker = new ReadMarker(context, chat, this.#progress);
     this.#attachments = new Attachments(context, chat);
     this.#rows = new Rows(context, chat, new MessageActions(context, chat, composer, this.jumpTo), this.#attachments);
+    this.#root = chat.parent && new ThreadRoot(context, chat as Thread);
     this.#older = new Pager(context, "olderMessages", () => chat.loadOlder());
     this.#newer = new Pager(context, "newerMessages", () => chat.loadNewer());
     this.#announcer = new Announcer(context, chat);
@@ -64,6 +69,7 @@ export class MessageList {
     this.#scroller.close();
     this.#marker.close();
     this.#rows.close();
+    this.#root?.close();
     this.#attachments.close();
   }
 
@@ -72,6 +78,7 @@ export class MessageList {
     this.#marker.close();
     this.#marker = new ReadMarker(this.#context, this.#chat, this.#progress);
     this.#attachments.onMoved();
+    this.#root?.attachments.onMoved();
   }
 
   /** Scrolls to a message, and highlights it. */
@@ -117,6 +124,7 @@ export class MessageList {
     this.#stopAtPlayer();
     this.#stopAtUnseen();
     const start = scroller.select(messages, hasNewer);
+    const root = hasOlder || start > 0 ? undefined : this.#root;
     const log = h(
       "div.log",
       {
@@ -125,28 +133,30 @@ export class MessageList {
         tabindex: 0,
         role: "log",
         "aria-live": "off",
-        "aria-label": words.get("messages"),
+        "aria-label": words.get(this.#root ? "replies" : "messages"),
         "aria-busy": !isLoaded && messages.length === 0 && !notices.isBanned,
         onscroll: () => scroller.hasScrolled && redraw(),
         onkeydown: (event: KeyboardEvent) => handleListKey(event, ".more", () => this.goToEnd()),
         ...this.#longPress,
       },
+      root?.draw(),
       hasOlder && start === 0 && this.#older.draw(),
       this.#drawHint(),
       h(
         "ol",
         { ref: scroller.setList },
-        ...this.#rows.draw(scroller.drawn, messages[start - 1], this.#progress.lineSeq),
+        ...this.#rows.draw(scroller.drawn, root?.message ?? messages[start - 1], this.#progress.lineSeq),
       ),
       hasNewer && this.#newer.draw(),
     );
     return h(
       "div.history",
-      {},
+      { class: offersThreads(this.#context, this.#chat) && "with-threads" },
       log,
       !this.#isDrawnAtEnd && this.#drawEndButton(),
       this.#announcer.draw(),
       this.#attachments.viewer.draw(this.#rows.isLeftToElement),
+      this.#root?.drawViewer(),
     );
   }
 
@@ -155,11 +165,12 @@ export class MessageList {
     const scroller = this.#scroller;
     scroller.restore();
     this.#attachments.onDrawn();
+    this.#root?.attachments.onDrawn();
     if (scroller.isAtEnd !== this.#isDrawnAtEnd) {
       this.#marker.pause();
       findWindow(this.#context.host).requestAnimationFrame(this.#context.redraw);
     }
-    if (this.#isJumping || this.#attachments.viewer.isOpen) {
+    if (this.#isJumping || this.#attachments.viewer.isOpen || this.#root?.attachments.viewer.isOpen) {
       this.#marker.pause();
     } else {
       this.#marker.watch(scroller.rows, scroller.drawn);
@@ -246,7 +257,8 @@ export class MessageList {
     if (messages.length > 0 || client.state === "stopped" || notices.isBanned) {
       return undefined;
     }
-    return isLoaded ? h("p.hint", {}, drawIcon("chat"), words.get("noMessages")) : drawSpinner(words.get("loading"));
+    const absence = words.get(this.#root ? "noReplies" : "noMessages");
+    return isLoaded ? h("p.hint", {}, drawIcon("chat"), absence) : drawSpinner(words.get("loading"));
   }
 
   #drawEndButton(): VNode {

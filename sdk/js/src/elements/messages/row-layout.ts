@@ -26,7 +26,7 @@ export interface Surroundings {
   /** The user. */
   uid: string;
   channelType: number;
-  /** The message above the first row. */
+  /** The message above the first row. In a thread, that may be the root. */
   before: Message | undefined;
   /** The last row has the chat's newest message. */
   hasEnd: boolean;
@@ -45,8 +45,8 @@ export function layOutRows(messages: readonly Message[], around: Surroundings): 
     const previous = messages[index - 1] ?? before;
     const startsDay = !previous || toMidnightMs(previous.timestamp) !== toMidnightMs(timestamp);
     const startsUnread = Boolean(previous) && messageSeq > 0 && messageSeq === lineSeq;
-    const isFirst =
-      startsDay || startsUnread || previous.fromUid !== fromUid || timestamp - previous.timestamp > GROUPING_S;
+    const followsSender = previous?.fromUid === fromUid && previous.channelType === message.channelType;
+    const isFirst = startsDay || startsUnread || !followsSender || timestamp - previous.timestamp > GROUPING_S;
     const isOwn = fromUid === uid;
     const hasAvatar = isFirst && !isOwn && fromUid !== "";
     return {

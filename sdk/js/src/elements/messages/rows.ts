@@ -1,10 +1,12 @@
 /** The rows of a list of messages, with what stands around each bubble. */
 import type { Chat, Message } from "../../wukong-client.js";
+import { offersThreads } from "../action-rules.js";
 import type { Attachments } from "../attachments/attachment.js";
 import type { Context } from "../context.js";
 import { drawAvatar } from "../controls.js";
 import { h, RowCache, toClasses, type VNode } from "../dom.js";
 import { listUidsToMatch } from "../text-model/message-text.js";
+import { drawSummaryLine } from "../threads/summary-line.js";
 import type { MessageActions } from "./actions.js";
 import { AppContents } from "./app-contents.js";
 import { describeProgress, drawBubble } from "./bubble.js";
@@ -17,6 +19,8 @@ interface Place extends RowLayout {
   isTarget: boolean;
   mayRetry: boolean;
   isExpanded: boolean;
+  hasThreads: boolean;
+  isThreadOpen: boolean;
   slot: string | undefined;
 }
 
@@ -50,7 +54,10 @@ export class Rows {
   /** Draws one row for each message. before: the message above the first. lineSeq: see `ReadProgress`. */
   draw(messages: readonly Message[], before: Message | undefined, lineSeq: number): VNode[] {
     const { client, host, words, notices } = this.#context;
-    const { hasNewer, messages: all, type: channelType } = this.#chat;
+    const { hasNewer, messages: all, home } = this.#chat;
+    const channelType = home.type;
+    const hasThreads = offersThreads(this.#context, this.#chat);
+    const openRootId = host.thread?.rootId;
     const hasEnd = !hasNewer && messages.at(-1) === all.at(-1);
     const around = { uid: client.uid, channelType, before, hasEnd, lineSeq, focusedKey: this.#focusedKey };
     const shared = [words, host.allowUrl, client.uid, notices.isBanned, ...this.#actions.rowInputs];
@@ -62,6 +69,8 @@ export class Rows {
         isTarget: message.messageSeq === this.targetSeq,
         mayRetry: mayRetry(client, message),
         isExpanded: message.key === this.#expandedKey,
+        hasThreads,
+        isThreadOpen: message.messageId === openRootId,
         slot: this.#contents.findSlot(message),
       };
       const inputs = [
@@ -74,13 +83,17 @@ export class Rows {
     });
   }
 
-  /** Returns the names and the avatar in a row, which may load after its message. */
+  /** Returns the names and the avatars in a row, which may load after its message. */
   #listProfiles(message: Message): unknown[] {
     const { client, words } = this.#context;
-    const { fromUid, revoker, reply, reactions } = message;
+    const { fromUid, revoker, reply, reactions, thread } = message;
+    const pictured = [fromUid, ...(thread?.repliers ?? [])];
     const reactors = reactions.slice(0, NAMED_REACTIONS_COUNT).map((each) => each.uid);
-    const uids = [fromUid, revoker, reply?.fromUid, ...reactors, ...listUidsToMatch(message)];
-    return [client.profile(fromUid).avatar, ...uids.map((uid) => uid && words.nameMentioned(uid))];
+    const uids = [...pictured, revoker, reply?.fromUid, ...reactors, ...listUidsToMatch(message)];
+    return [
+      ...pictured.map((uid) => client.profile(uid).avatar),
+      ...uids.map((uid) => uid && words.nameMentioned(uid)),
+    ];
   }
 
   #drawRow(message: Message, place: Place): VNode {
@@ -125,6 +138,7 @@ export class Rows {
       message.error && actions.drawFailure(message, place.mayRetry),
       message.isSending && actions.drawWaiting(message),
       place.showsOutcome && h("p.outcome", { "aria-hidden": true }, describeProgress(context, message).label),
+      place.hasThreads && drawSummaryLine(context, this.#chat, message, place.isThreadOpen),
     );
   }
 }

@@ -132,8 +132,8 @@ export class Scroller {
     }
     const row = this.#anchor && this.rows[locate(this.drawn, this.#anchor.message)];
     const distancePx = row && this.#anchor ? this.#findOffsetPx(row) - this.#anchor.offsetPx : this.belowPx;
-    // Any assignment ends the momentum of a finger's scrolling.
-    if (Math.abs(distancePx) >= 1) {
+    // Any assignment ends the momentum of a finger's scrolling. Without rows, the user may be reading a thread's long root.
+    if (Math.abs(distancePx) >= 1 && this.drawn.length > 0) {
       log.scrollTop += distancePx;
     }
     this.#takePosition();

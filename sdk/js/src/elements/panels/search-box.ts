@@ -124,7 +124,7 @@ export class SearchBox {
     const chat = client.chat(hit.channelId, hit.channelType);
     const name = words.nameUser(hit.fromUid);
     const { avatar } = client.profile(hit.fromUid);
-    const chatName = !this.#chat && chat.id !== hit.fromUid && words.nameChat(chat);
+    const chatName = !this.#chat && chat.home.id !== hit.fromUid && words.nameChat(chat.home);
     return this.#rows.get(hit, [words, query, name, avatar, chatName, props.tabindex], () => {
       const parts = drawMatches(findExcerpt(this.#context, hit, query));
       const names = [h("strong", {}, h("bdi", {}, name)), chatName && " · ", chatName && h("bdi", {}, chatName)];
@@ -132,7 +132,13 @@ export class SearchBox {
         "button.row",
         { ...props, onclick: () => host.showMessage(hit) },
         drawAvatar(name, avatar),
-        h("span.line", {}, h("span.clipped", {}, ...names), h("small", {}, words.formatMoment(hit.timestamp))),
+        h(
+          "span.line",
+          {},
+          h("span.clipped", {}, ...names),
+          chat.parent && drawIcon("thread", words.get("inThread")),
+          h("small", {}, words.formatMoment(hit.timestamp)),
+        ),
         h("span.excerpt", { dir: findDirection([hit.text]) ?? "auto" }, ...parts),
       );
       return h("li", { key: toHitKey(hit) }, row);

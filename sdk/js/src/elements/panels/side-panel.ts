@@ -82,6 +82,10 @@ export class SidePanel {
   }
 
   #toggle(name: PanelName): void {
+    if (this.#context.host.thread) {
+      // The panel takes the thread's place.
+      this.#context.open(this.#chat);
+    }
     this.#open = name === this.#open ? undefined : name;
     this.#context.focus(this.#open ? PANELS[name].firstControl : `.show-${name}`);
   }

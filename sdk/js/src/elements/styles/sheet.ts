@@ -9,6 +9,7 @@ import menu from "./menu.css";
 import messages from "./messages.css";
 import panels from "./panels.css";
 import players from "./players.css";
+import threads from "./threads.css";
 import viewer from "./viewer.css";
 
 const sheets = new WeakMap<Document, CSSStyleSheet>();
@@ -19,7 +20,7 @@ export function getStyleSheets(owner: Document): CSSStyleSheet[] {
   if (!sheet && owner.defaultView) {
     sheet = new owner.defaultView.CSSStyleSheet();
     sheet.replaceSync(
-      [base, frame, answers, messages, bubble, players, viewer, markdown, composer, menu, panels].join(""),
+      [base, frame, answers, messages, bubble, players, viewer, markdown, composer, menu, panels, threads].join(""),
     );
     sheets.set(owner, sheet);
   }

@@ -108,6 +108,24 @@ export const ENGLISH = {
   blockedUsers: "Blocked users",
   youBlocked: "You have blocked {name}.",
 
+  // Threads
+  thread: "Thread",
+  replyInThread: "Reply in thread",
+  replyPlaceholder: "Write a reply",
+  replies: "Replies",
+  noReplies: "No replies yet",
+  oneReply: "1 reply",
+  replyCount: "{count} replies",
+  lastReply: "Last reply: {time}",
+  follow: "Follow",
+  followEffect: "Show new replies as unread",
+  unfollow: "Unfollow",
+  unfollowEffect: "Stop showing new replies as unread",
+  closeThread: "Close the thread",
+  backToChat: "Back to the chat",
+  unreadThreads: "Unread threads",
+  inThread: "In a thread",
+
   // The message field
   message: "Message",
   placeholder: "Write a message",

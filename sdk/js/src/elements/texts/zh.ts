@@ -110,6 +110,24 @@ export const CHINESE: Record<TextName, string> = {
   blockedUsers: "黑名单",
   youBlocked: "你已拉黑 {name}。",
 
+  // Threads
+  thread: "子区",
+  replyInThread: "在子区中回复",
+  replyPlaceholder: "输入回复",
+  replies: "回复列表",
+  noReplies: "还没有回复",
+  oneReply: "1 条回复",
+  replyCount: "{count} 条回复",
+  lastReply: "最后回复：{time}",
+  follow: "关注",
+  followEffect: "将新回复显示为未读",
+  unfollow: "取消关注",
+  unfollowEffect: "不再将新回复显示为未读",
+  closeThread: "关闭子区",
+  backToChat: "返回会话",
+  unreadThreads: "未读子区",
+  inThread: "子区中的回复",
+
   // The message field
   message: "消息",
   placeholder: "输入消息",
