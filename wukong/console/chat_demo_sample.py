@@ -8,8 +8,8 @@ import msgspec
 from wukong.api.use_cases import UseCases
 from wukong.api.user_calls.calls import UserCallBody
 from wukong.channel.commands import ChannelInfo
-from wukong.channel.schema.ids import ChannelId
-from wukong.constants import GROUP, PERSON, RED_DOT
+from wukong.channel.schema.ids import ChannelId, Thread
+from wukong.constants import GROUP, PERSON, RED_DOT, THREAD
 from wukong.errors import RequestRefused
 
 Language = Literal["en", "zh"]
@@ -34,6 +34,8 @@ class _Line(NamedTuple):
     is_pinned: bool = False
     reactions: tuple[tuple[str, str], ...] = ()
     """Pairs of a uid and an emoji."""
+    thread: tuple[tuple[str, _Text], ...] = ()
+    """The senders and texts of the replies in its thread."""
 
 
 class _Chat(NamedTuple):
@@ -76,6 +78,11 @@ _CHATS = [
                 CAROL,
                 _Text("Checklist: https://example.com/launch", "发布清单：https://example.com/launch"),
                 is_pinned=True,
+                thread=(
+                    (ALICE, _Text("Who writes the release notes?", "发布说明谁来写？")),
+                    (BOB, _Text("I do. A draft is ready by noon.", "我来写，中午前出初稿。")),
+                    (CAROL, _Text("Thanks! I'll add the screenshots.", "谢谢！截图我来补。")),
+                ),
             ),
             _Line(
                 ALICE,
@@ -135,7 +142,7 @@ class SampleConversation:
         stored_count = history["last_seq"]
         previous_id = history["messages"][-1]["message_idstr"] if history["messages"] else ""
         for index, line in enumerate(chat.lines[stored_count:], stored_count):
-            content = _to_content(line, language)
+            content = _to_content(line.text, language)
             if line.is_reply:
                 content["reply"] = {"message_id": previous_id, "message_seq": index}
             sent = await self._use_cases.messages.send(
@@ -151,10 +158,19 @@ class SampleConversation:
                 await call(uid, "react", message_id=sent.message_idstr, emoji=emoji)
             if line.is_pinned:
                 await call(line.sender, "pin", message_id=sent.message_idstr)
+            for number, (uid, text) in enumerate(line.thread):
+                await self._use_cases.messages.send(
+                    channel_id=Thread(ChannelId(chat.type, name_for(uid)), int(sent.message_idstr)).id,
+                    channel_type=THREAD,
+                    from_uid=uid,
+                    payload=msgspec.json.encode(_to_content(text, language)),
+                    flags=RED_DOT,
+                    client_msg_no=f"{_NUMBER_PREFIX}{index}-{number}",
+                )
         if stored_count < len(chat.lines):
             for uid in chat.readers:
                 await call(uid, "read")
 
 
-def _to_content(line: _Line, language: Language) -> dict[str, object]:
-    return {"type": 1, "content": line.text.translate(language)}
+def _to_content(text: _Text, language: Language) -> dict[str, object]:
+    return {"type": 1, "content": text.translate(language)}

@@ -12,7 +12,7 @@ function connectInbox(user) {
   inbox.client = user.client;
   inbox.addEventListener("chatchange", redraw);
   inbox.addEventListener("messagemenu", ({ detail: { message, items } }) => {
-    const url = user.session.explainUrl(inbox.chat, message);
+    const url = user.session.explainUrl(user.client.chat(message.channelId, message.channelType), message);
     if (url) {
       items.push({ label: t("Why did they get it?"), run: () => open(url, "_blank", "noopener") });
     }
