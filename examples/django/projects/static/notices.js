@@ -10,6 +10,7 @@ export function showNotices({ client, profiles, chatUrl, button }) {
   client.on('message', async (message) => {
     const { channelId, channelType, fromUid, text } = message
     const chat = client.chat(channelId, channelType)
+    if (chat.parent) return // a reply in a thread
     const isWatched = document.hasFocus() && document.querySelector('wukong-inbox')?.chat === chat
     if (Notification.permission !== 'granted' || fromUid === client.uid || chat.isMuted || isWatched) return
 
