@@ -3,7 +3,7 @@
 export type { ChatSwitches } from "./client/answers.js";
 export type { Backend } from "./client/calls.js";
 export { GROUP, PERSON } from "./client/channel.js";
-export type { Chat, MemberPage, MutePage, Presence, ReportPage } from "./client/chats/chat.js";
+export type { Chat, MemberPage, MutePage, Presence, ReportPage, Thread, ThreadFilters, ThreadPage, ThreadRow, } from "./client/chats/chat.js";
 export type { PendingAnswer } from "./client/chats/pending-answers.js";
 export type { Rules } from "./client/chats/rules.js";
 export { getSwitches, setSwitch } from "./client/chats/switches.js";
@@ -13,14 +13,11 @@ export type { Content, FileContent, ImageContent, RawContent, Reply } from "./cl
 export { type ErrorCode, errorCode } from "./client/error-code.js";
 export { ActionFailed, BackendError, REASONS, Refused } from "./client/errors.js";
 export type { Events, State } from "./client/events.js";
-export type { Message } from "./client/message.js";
+export type { Message, ThreadSummary } from "./client/message.js";
 export type { FileOptions, SendOptions, Sent } from "./client/outbox/sending.js";
 export { decode, encode } from "./client/payload.js";
 export type { PickedFile } from "./client/picked-file.js";
 export type { UploadTarget } from "./client/platform/host.js";
 export type { Profile, ProfileLoader } from "./client/profiles.js";
 export type { ClientStorage, OutboxStorage } from "./client/storage/storage.js";
-export type { ThreadFilters, ThreadPage, ThreadRow } from "./client/threads/chat-threads.js";
-export type { ThreadSummary } from "./client/threads/summaries.js";
-export type { Thread } from "./client/threads/thread.js";
 export { THREAD } from "./client/threads/thread-ids.js";

@@ -112,7 +112,11 @@ class Group {
 
   /** Returns the usual answer of a call in this chat. */
   answer(name, { thread_root_message_id: rootId, ...body }) {
-    const thread = rootId && this.thread(this.rows.find((row) => row.message_idstr === rootId));
+    const root = this.rows.find((row) => row.message_idstr === rootId);
+    if (rootId && !root) {
+      throw { code: 404, message: "no root", data: { code: "message_not_found" } };
+    }
+    const thread = root && this.thread(root);
     if (thread && (!this.hasLeft || body.as_member)) {
       return thread.answer(name, body);
     }

@@ -191,3 +191,57 @@ chatTest(
     assert.deepEqual(updated, ["live", "early", "offline", "late", "open"]);
   },
 );
+
+chatTest("a reply that waits for its quote is left to the next client after a stop", async (world, team) => {
+  const [thread] = createThreads(team, 1);
+  const original = thread.store("original");
+  const { client, heard } = await world.start({ listens: true });
+  const release = world.hold("messages");
+  await world.callsOf(() => thread.post(quoteOf(original)));
+  const { positions } = client;
+  await world.stop();
+  await release();
+  assert.deepEqual([heard, (await world.start({ listens: true, positions })).heard], [[], ["reply"]]);
+});
+
+chatTest("a change that is read before its reply is pushed still causes an update", async (world, team) => {
+  const [thread] = createThreads(team, 1);
+  const { updated } = await world.start({ listens: true });
+  const first = thread.post("first");
+  await world.pass();
+  const second = thread.store("second");
+  const pushed = { ...second };
+  world.silently(() => thread.edit(second, "second edited"));
+  await world.callsOf(() => thread.edit(first, "first edited"));
+  await world.callsOf(() => [thread.push(pushed), thread.hint("message_updated", second)]);
+  assert.deepEqual(updated, ["first edited", "second edited"]);
+});
+
+for (const [event, epoch, editsCount] of [
+  ["a rollback", "0", 1],
+  ["a restore", "1", 2],
+]) {
+  chatTest(`after ${event}, changes that reuse the numbers of lost ones cause updates`, async (world, team) => {
+    const [thread] = createThreads(team, 1);
+    const { updated } = await world.start({ listens: true });
+    const [lost, kept] = [thread.post("lost"), thread.post("kept")];
+    await world.callsOf(() => [thread.edit(lost, "once"), thread.edit(lost, "twice")]);
+    await world.whileDisconnected(() => {
+      world.epoch = epoch;
+      team.changedReplies = [];
+      for (let count = 0; count < editsCount; count++) {
+        thread.edit(kept, "new");
+      }
+    });
+    assert.deepEqual(updated, ["twice", "new"]);
+  });
+}
+
+chatTest("an offline edit causes an update in a chat whose first entry comes after the reply", async (world, team) => {
+  const [thread] = createThreads(team, 1);
+  world.group("newer").fill(1);
+  const { updated } = await world.start({ listens: true, chatCount: 1 });
+  const reply = thread.post("reply");
+  await world.whileDisconnected(() => [thread.edit(reply, "edited"), team.store("moves up")]);
+  assert.deepEqual(updated, ["edited"]);
+});

@@ -169,3 +169,92 @@ chatTest("a thread's id leads back to its chat, whatever characters that has", a
   assert.equal(client.chat("lunch", 2).thread({ messageId: "77" }).id, "t1/2/77/bHVuY2g");
   assert.throws(() => client.chat("bob").thread({ messageId: "" }), /await send\(\) first/);
 });
+
+chatTest("a thread whose root doesn't exist shows an error, and is not read again", async (world, team) => {
+  const { client, chat } = await world.start();
+  const thread = chat.thread({ messageId: "77" });
+  team.fill(1);
+  thread.subscribe(() => {});
+  await world.pass();
+  assert.deepEqual([thread.isLoaded, thread.error.code], [true, "message_not_found"]);
+  assert.deepEqual(await world.callsOf(() => world.pass(60_000)), []);
+  assert.equal(await client.refresh(), true);
+  world.errors = [];
+});
+
+chatTest("an open thread has the rules and the summary of a chat beyond the limit of the list", async (world, team) => {
+  const root = team.store("root");
+  const rows = team.thread(root);
+  rows.fill(1);
+  team.state.role = "moderator";
+  world.group("newer").fill(1);
+  const { chat } = await world.start({ chatCount: 1 });
+  const thread = chat.thread({ messageId: root.message_idstr });
+  const close = thread.subscribe(() => {});
+  await world.pass();
+  await world.whileDisconnected(() => rows.fill(1));
+  assert.deepEqual([thread.isModerator, thread.summary.replyCount], [true, 2]);
+  close();
+  await world.pass();
+  assert.equal(chat.isOpen, false);
+});
+
+for (const isOffline of [false, true]) {
+  chatTest(
+    `an unread thread gets the text of a root whose stream ends ${isOffline ? "offline" : "online"}`,
+    async (world, team) => {
+      const stream = team.stream();
+      team.fill(2);
+      team.thread(stream.row).store("own", "ann");
+      team.thread(stream.row).store("answer");
+      const { client } = await world.start();
+      await world.callsOf(() => client.unreadThreads);
+      const end = () => [stream.write("whole"), stream.end()];
+      await (isOffline ? world.whileDisconnected(end) : world.callsOf(end));
+      assert.deepEqual(unreadOf(client), [["whole", 1]]);
+    },
+  );
+}
+
+chatTest("an answer that lacks an edit of its root is read again", async (world, team) => {
+  const root = team.store("root", "ann");
+  team.thread(root).fill(1);
+  team.state.read_seq = team.fill(3).length + 1;
+  const { client } = await world.start({ isOpen: true, pageCount: 2 });
+  const release = world.hold("threads");
+  await world.callsOf(() => client.unreadThreads);
+  await world.callsOf(() => team.edit(root, "edited"));
+  await release();
+  assert.deepEqual(unreadOf(client), [["edited", 1]]);
+});
+
+chatTest("an open thread drops its lost edits when its chat notices a rollback", async (world, team, { mock }) => {
+  mock.method(console, "warn", () => {});
+  const rows = team.thread(team.store("root"));
+  const [reply] = rows.fill(1);
+  const kept = { ...reply };
+  const { chat } = await world.start({ isOpen: true });
+  const { thread } = open(chat);
+  await world.callsOf(() => [rows.edit(reply, "lost"), team.post("lost")]);
+  await world.whileDisconnected(() => {
+    rows.rows[0] = kept;
+    team.rows.pop();
+    team.store("new");
+  });
+  assert.deepEqual([textsOf(chat), textsOf(thread)], [["root", "new"], ["1"]]);
+});
+
+chatTest("a kept reply that fails after a reload causes an error while its thread is closed", async (world, team) => {
+  const [root] = team.fill(1);
+  const findThread = ({ chat }) => chat.thread({ messageId: root.message_idstr });
+  world.isOffline = true;
+  findThread(await world.reload({ keepFailed: true }))
+    .send("unseen")
+    .catch(() => {});
+  await world.pass();
+  world.isOffline = false;
+  world.answers.send = () => ({ reasonCode: 11 });
+  const thread = findThread(await world.reload({ keepFailed: true }));
+  assert.match(world.errors.splice(0).join(), /^send has failed/);
+  assert.equal(thread.lastMessage.state, "failed");
+});

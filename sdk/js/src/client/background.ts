@@ -1,7 +1,7 @@
 /** The reads that no user waits for. After a failure, a timer repeats whatever is still needed. */
 import type { Answers, Bodies, CallName, Calls } from "./calls.js";
 import { withCode } from "./error-code.js";
-import { isLockout, isRefusal, Refused, toError } from "./errors.js";
+import { isLockout, isNotAccessible, isRefusal, Refused, toError } from "./errors.js";
 import type { Emit } from "./events.js";
 import { Backoff, Timer } from "./util.js";
 
@@ -39,19 +39,22 @@ export class Background {
 
   /** The answer is dropped if the connection has ended, because the next login syncs again. */
   async read<Name extends CallName>(name: Name, body: Bodies[Name], isUrgent = false): Promise<Answers[Name]> {
-    if (this.isRunning) {
-      const answer = await this.#calls.read(name, body, isUrgent);
-      await this.prerequisite;
-      if (this.isRunning) {
-        return answer;
-      }
+    this.requireRunning();
+    const answer = await this.#calls.read(name, body, isUrgent);
+    await this.prerequisite;
+    this.requireRunning();
+    return answer;
+  }
+
+  requireRunning(): void {
+    if (!this.isRunning) {
+      throw withCode(new Refused(0, "stopped"), "offline");
     }
-    throw withCode(new Refused(0, "stopped"), "offline");
   }
 
   /** Whether the client gives up a read that has failed with this error. */
   isFinal(error: unknown): boolean {
-    return isRefusal(error) && !(isLockout(error) && this.#reliesOnReads());
+    return isNotAccessible(error) || (isRefusal(error) && !(isLockout(error) && this.#reliesOnReads()));
   }
 
   /** Reports a failed read, and schedules the next attempt unless the failure is final. */

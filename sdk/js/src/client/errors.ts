@@ -129,9 +129,9 @@ export function needsUpgrade(error: Error): boolean {
   return error.message.includes("cluster upgrade");
 }
 
-/** @internal Whether a call was refused because the user is no member of the chat. */
+/** @internal Whether a read was refused because the user is no member of the chat, or a thread doesn't exist for them. */
 export function isNotAccessible(error: unknown): boolean {
-  return hasStatus(error, 403) && error.code === "channel_not_accessible";
+  return hasStatus(error, 403, 404) && ["channel_not_accessible", "message_not_found"].includes(error.code ?? "");
 }
 
 /** @internal Whether a call was refused for a reason that concerns all chats, and that the operator can lift. */

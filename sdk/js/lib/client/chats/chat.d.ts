@@ -47,7 +47,7 @@ export interface Thread extends Chat {
     readonly parent: Chat;
     /** The `messageId` of the message that the thread answers. */
     readonly rootId: string;
-    /** The message that the thread answers. Undefined while it loads, and if it is deleted or hidden. */
+    /** The message that the thread answers. Undefined while it loads, and if it is deleted or hidden. Before the first reply, it is only found among the chat's loaded messages. */
     readonly root: Message | undefined;
     /** Undefined until the first reply. It is up to date while the thread is open, or its chat shows the root. */
     readonly summary: ThreadSummary | undefined;

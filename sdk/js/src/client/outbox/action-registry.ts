@@ -201,15 +201,15 @@ export class ActionRegistry {
 
   /** Gives an action up, so that no tab and no later start sends it. */
   fail(item: Item, error: Error): void {
+    const isUnobserved = this.#isUnobserved(item);
     if (this.#keepsFailed(item)) {
       this.#updateLater(item, { error });
       item.action.failure = toFailure(error);
       this.save(item);
       this.failHere(item, error);
-      return;
+    } else {
+      this.end(item, { error });
     }
-    const isUnobserved = this.#isUnobserved(item);
-    this.end(item, { error });
     if (isUnobserved) {
       this.#context.emit("error", new ActionFailed(describe(item.action), error));
     }
@@ -227,7 +227,9 @@ export class ActionRegistry {
   /** Whether only the event "error" can tell the user of a failure. The client's own marks are not worth one. */
   #isUnobserved(item: Item): boolean {
     const isOwnMark = item.isChange() && item.action.belowSeq !== undefined;
-    return item.waiters.length === 0 && !this.#keepsFailed(item) && !isOwnMark;
+    // A closed chat shows its failed message in the list, where threads don't appear.
+    const isInClosedThread = item.chat?.parent && !item.chat.isOpen;
+    return item.waiters.length === 0 && (!this.#keepsFailed(item) || Boolean(isInClosedThread)) && !isOwnMark;
   }
 
   /** Shows an action as failed in this tab. */

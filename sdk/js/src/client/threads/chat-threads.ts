@@ -4,7 +4,7 @@
  * The chat reads only the summaries that the program needs: those of its messages while it is open, those of its open
  * threads, and the unread ones once the program has asked for them.
  */
-import type { Entry, HistoryAnswer, ThreadShape } from "../answers.js";
+import type { Entry, HistoryAnswer, MessageShape, ThreadShape } from "../answers.js";
 import type { BodyInChat } from "../calls.js";
 import type { ChatReader } from "../chats/chat-reader.js";
 import type { ChangedEntry, OwnChanges } from "../chats/own-changes.js";
@@ -36,8 +36,10 @@ interface ActiveThread {
   onHint(hint: Hint, seq: number): Promise<void>;
   onSummaryRead(): void;
   markStale(): void;
+  dropMessages(): void;
 }
 
+type IsChanged = (root: Message) => boolean;
 type Row<Thread> = ThreadSummary & { thread: Thread; root: Message | undefined };
 
 export class ChatThreads<Thread extends ActiveThread> {
@@ -53,6 +55,8 @@ export class ChatThreads<Thread extends ActiveThread> {
   #entry: Entry | undefined;
   /** When the last complete read of the unread threads began. */
   #unreadAt = 0;
+  /** While summaries are read: the changes of messages that the roots in the answer may lack. */
+  #lateChanges: IsChanged[] | undefined;
   #shown = new WeakMap<ThreadShape, { changes: ChangedEntry | undefined; summary: ThreadSummary }>();
   #roots = new WeakMap<object, Message>();
   #withSummaries = new WeakMap<Message, Message>();
@@ -118,16 +122,18 @@ export class ChatThreads<Thread extends ActiveThread> {
   /** Prefers the chat's own copy, which is whole and has its reactions. */
   findRoot(rootId: string, row = this.summaries.find(rootId)?.shape?.root): Message | undefined {
     const { store, view } = this.#chat;
-    const copy = row && (this.#roots.get(row) ?? toMessage(row, this.#chat));
-    if (row && copy) {
-      this.#roots.set(row, copy);
-    }
-    const root = store.shown.find((each) => each.messageId === rootId) ?? copy;
+    const root = store.shown.find((each) => each.messageId === rootId) ?? (row && this.#toRoot(row));
     return root && view.isShown(root) ? view.show(root) : undefined;
   }
 
+  #toRoot(row: MessageShape): Message {
+    const root = this.#roots.get(row) ?? toMessage(row, this.#chat);
+    this.#roots.set(row, root);
+    return root;
+  }
+
   get unread(): Row<Thread>[] {
-    return this.#chat.isListed
+    return this.#entry && this.#chat.isListed
       ? this.summaries.all.flatMap(([rootId]) => {
           const summary = this.findSummary(rootId);
           return summary?.unread ? { ...summary, thread: this.thread(rootId), root: this.findRoot(rootId) } : [];
@@ -197,10 +203,19 @@ export class ChatThreads<Thread extends ActiveThread> {
     this.summaries.markAllStale(this.#chat.store.lastSeq);
   }
 
-  /** The chat has lost its entry, or its seqs have lost their meaning. */
+  /** The chat has lost its entry. */
   forget(): void {
     this.#entry = undefined;
     this.summaries.clear();
+  }
+
+  /** The server has lost messages of the chat, so it may have lost replies and their changes too. */
+  onLoss(): void {
+    this.summaries.clear();
+    this.updates.onLoss();
+    for (const thread of this.active) {
+      thread.dropMessages();
+    }
   }
 
   /** Takes a page of the chat's history, and the time of its request. */
@@ -253,23 +268,29 @@ export class ChatThreads<Thread extends ActiveThread> {
     }
   }
 
-  onStreamEnded(): void {
+  /** The stream is a reply or a message of the chat. No entry and no hint reports its end. */
+  onStreamEnded(clientMsgNo: string): void {
     this.updates.onStreamEnded();
-    void this.log.sync();
+    this.onRootChanged((root) => root.clientMsgNo === clientMsgNo);
+    void this.sync();
   }
 
   /** Notes what may have changed without a hint. The entry says that for the summaries and the closed threads. */
   onRefresh(): void {
     this.updates.markStale();
+    this.onRootChanged((root) => root.isStreaming);
     for (const thread of this.active) {
       thread.markStale();
     }
   }
 
-  /** A message of the chat was edited, recalled or erased. */
-  onRootChanged(seq: number): void {
-    for (const [rootId] of this.summaries.all.filter(([, { shape }]) => shape?.root?.message_seq === seq)) {
-      this.summaries.markStale(rootId);
+  /** Takes a change of messages in the chat, of which summaries may have copies. */
+  onRootChanged(isChanged: IsChanged): void {
+    this.#lateChanges?.push(isChanged);
+    for (const [rootId, { shape }] of this.summaries.all) {
+      if (shape?.root && isChanged(this.#toRoot(shape.root))) {
+        this.summaries.markStale(rootId);
+      }
     }
   }
 
@@ -290,7 +311,7 @@ export class ChatThreads<Thread extends ActiveThread> {
     const { background } = this.#context;
     try {
       while (background.isRunning && (this.#lacksUnread || this.#findStale().length > 0)) {
-        await (this.#lacksUnread ? this.#readUnread() : this.#readRoots(this.#findStale().slice(0, PAGE_COUNT)));
+        await this.#read(this.#lacksUnread ? undefined : this.#findStale().slice(0, PAGE_COUNT));
       }
     } catch (error) {
       background.retry(error);
@@ -337,24 +358,22 @@ export class ChatThreads<Thread extends ActiveThread> {
     });
   }
 
-  async #readRoots(roots: string[]): Promise<void> {
+  /** Reads the summaries of these roots, or else those of the unread threads. */
+  async #read(roots: string[] | undefined): Promise<void> {
     const requestedAt = tick();
-    const threads = await this.#readPages({ roots }, Infinity);
-    this.#take(roots, threads, requestedAt);
-  }
-
-  async #readUnread(): Promise<void> {
-    const requestedAt = tick();
-    const threads = await this.#readPages({ unread: true }, UNREAD_LIMIT_COUNT);
-    const rootIds = threads.map((each) => each.root_message_id);
-    this.#take(rootIds, threads, requestedAt);
-    this.#unreadAt = requestedAt;
-  }
-
-  #take(rootIds: string[], threads: ThreadShape[], requestedAt: number): void {
-    if (this.summaries.take(rootIds, threads, requestedAt, true)) {
+    const lateChanges: IsChanged[] = [];
+    this.#lateChanges = lateChanges;
+    const request = roots
+      ? this.#readPages({ roots }, Infinity)
+      : this.#readPages({ unread: true }, UNREAD_LIMIT_COUNT);
+    const threads = await request.finally(() => {
+      this.#lateChanges = undefined;
+    });
+    if (this.summaries.take(roots ?? threads.map((each) => each.root_message_id), threads, requestedAt, true)) {
       this.#chat.render();
     }
+    this.#unreadAt = roots ? this.#unreadAt : requestedAt;
+    this.onRootChanged((root) => lateChanges.some((isChanged) => isChanged(root)));
   }
 
   /** A user who may not read the threads sees none. */

@@ -223,7 +223,10 @@ export class ReplyLog {
   async #readMissed(afterId: string): Promise<void> {
     // After a rollback, the server no longer has these.
     const knownId = [...this.#held.keys()].reduce(pickLaterId, this.#lastId);
-    const page = await this.#context.background.read("replies", this.#chat.toBody<"replies">({ after: afterId }));
+    const page = await this.#context.background.read(
+      "replies",
+      this.#chat.toBody<"replies">({ after: afterId, limit: PAGE_COUNT }),
+    );
     const endId = page.more ? page.after : pickLaterId(page.after, knownId);
     const fetched = page.messages.map((row) => toMessage(row, this.#chat));
     // A fetched reply comes first, because it has the later edits.
@@ -251,6 +254,8 @@ export class ReplyLog {
         completed.set(reply, withOriginals[index] ?? reply);
       }
     }
+    // The program may have saved its positions meanwhile.
+    this.#context.background.requireRunning();
     return replies.map((each) => completed.get(each) ?? each);
   }
 

@@ -1,12 +1,13 @@
 /** The event "update" for the replies that the program has got, whose threads keep no messages while they are closed. */
 import type { Entry } from "../answers.js";
-import type { Message } from "../message.js";
+import { isLaterId, type Message, pickLaterId } from "../message.js";
 import { dropOldest } from "../util.js";
 import type { ParentChat, ThreadsContext } from "./thread-context.js";
 import { THREAD, toMessage } from "./thread-ids.js";
 
 /** As many as a chat keeps of its own messages. */
 const HEARD_LIMIT_COUNT = 1_000;
+const PAGE_COUNT = 100;
 const SEQS_LIMIT_COUNT = 100;
 
 type Heard = Pick<Message, "channelId" | "messageSeq" | "version" | "isStreaming">;
@@ -16,9 +17,10 @@ export class ReplyUpdates {
   #context: ThreadsContext;
   /** By the id of a reply, the state that the program has. */
   #heard = new Map<string, Heard>();
-  /** The replies have all changes up to this number. Undefined until the first entry. */
-  #changeNumber: number | undefined;
-  #entryNumber: number | undefined;
+  #lastHeardId = "0";
+  /** The replies have all changes up to this number. */
+  #changeNumber = 0;
+  #entryNumber = 0;
   #mayHaveChanges = false;
   #mayHaveEnded = false;
 
@@ -29,8 +31,13 @@ export class ReplyUpdates {
 
   onEntry({ reply_changes: number = 0 }: Entry): void {
     this.#entryNumber = number;
-    this.#changeNumber ??= number;
     this.#mayHaveChanges ||= number !== this.#changeNumber;
+  }
+
+  /** The server uses the numbers of lost changes again. */
+  onLoss(): void {
+    this.#changeNumber = this.#entryNumber = 0;
+    this.#mayHaveChanges = true;
   }
 
   onHint(): void {
@@ -50,6 +57,9 @@ export class ReplyUpdates {
 
   onDelivered({ messageId, channelId, messageSeq, version, isStreaming }: Message): void {
     if (this.#context.hasUpdateListeners()) {
+      // A reply that comes after an entry has the changes up to that entry.
+      this.#changeNumber = this.#heard.size === 0 ? this.#entryNumber : this.#changeNumber;
+      this.#lastHeardId = pickLaterId(this.#lastHeardId, messageId);
       dropOldest(this.#heard.set(messageId, { channelId, messageSeq, version, isStreaming }), HEARD_LIMIT_COUNT);
     }
   }
@@ -74,9 +84,7 @@ export class ReplyUpdates {
     const mayHaveEnded = this.#mayHaveEnded;
     this.#mayHaveChanges = this.#mayHaveEnded = false;
     try {
-      if (this.#heard.size === 0) {
-        this.#changeNumber = this.#entryNumber;
-      } else if (mayHaveChanges && !this.#context.calls.lacks("replies")) {
+      if (mayHaveChanges && this.#heard.size > 0 && !this.#context.calls.lacks("replies")) {
         await this.#readChanges();
       }
       if (mayHaveEnded) {
@@ -92,12 +100,18 @@ export class ReplyUpdates {
   }
 
   async #readChanges(): Promise<void> {
+    let after = this.#changeNumber;
+    let hasOvertakenPush = false;
     for (let hasMore = true; hasMore;) {
-      const body = this.#chat.toBody<"replies">({ changed_after: this.#changeNumber ?? 0 });
+      const body = this.#chat.toBody<"replies">({ changed_after: after, limit: PAGE_COUNT });
       const page = await this.#context.background.read("replies", body);
+      // Such a push lacks its change, and its hint follows it.
+      hasOvertakenPush ||= page.messages.some((row) => isLaterId(row.message_idstr, this.#lastHeardId));
       await this.#reportLater(page.messages.map((row) => toMessage(row, this.#chat)));
-      this.#changeNumber = Number(page.after);
-      hasMore = page.more;
+      const isRolledBack = Number(page.after) < after;
+      after = isRolledBack ? 0 : Number(page.after);
+      this.#changeNumber = hasOvertakenPush ? Math.min(this.#changeNumber, after) : after;
+      hasMore = page.more || isRolledBack;
     }
   }
 

@@ -10,12 +10,14 @@ import { ChatEntry } from "../chats/chat-entry.js";
 import type { Certainty } from "../chats/message-store.js";
 import { type Message, type ThreadSummary, withStoredTime } from "../message.js";
 import type { Change } from "../outbox/action.js";
+import { ignore } from "../util.js";
 import { findReadSeq } from "./summaries.js";
 import { THREAD, toThreadId } from "./thread-ids.js";
 
 export class ThreadChat extends Chat implements Thread {
   declare readonly parent: Chat;
   readonly rootId: string;
+  #closeParent: (() => void) | undefined;
 
   constructor(context: ChatContext, parent: Chat, rootId: string) {
     super({ ...context, hasListeners: () => false }, toThreadId(parent, rootId), THREAD, parent);
@@ -109,11 +111,24 @@ export class ThreadChat extends Chat implements Thread {
     }
   }
 
-  override onClosed(): void {
+  dropMessages(): void {
     this.store.forgetAhead();
     this.plan.reset(0);
     this.store.forgetPosition();
     this.streams.clear();
+    this.keys.clear();
+  }
+
+  /** Only an open chat is sure to have its entry, from which the thread takes its rules and learns of changes. */
+  override onOpened(): void {
+    this.#closeParent ??= this.parent.subscribe(ignore);
+    super.onOpened();
+  }
+
+  override onClosed(): void {
+    this.#closeParent?.();
+    this.#closeParent = undefined;
+    this.dropMessages();
     super.onClosed();
   }
 
