@@ -18,6 +18,7 @@ const ACTIONS = {
   pin: ({ chat, message }) => message && (message.isPinned ? chat.unpin(message) : chat.pin(message)),
   markRead: ({ chat, message, isOn }) => chat.markRead(isOn ? message : undefined),
   markUnread: ({ chat }) => chat.markUnread(),
+  follow: ({ chat, isOn }) => (isOn ? chat.follow() : chat.unfollow()),
   setSwitch: ({ chat, share, isOn }) => setSwitch(chat, pick(Object.keys(getSwitches(chat)), share), isOn),
   deleteChat: ({ chat }) => chat.delete(),
   loadOlder: ({ chat }) => chat.loadOlder(),
@@ -38,14 +39,18 @@ export class App {
   #opened = new Set();
   /** By open chat, the function that closes it. */
   #closers = new Map();
+  /** The threads that the user has opened or acted in. */
+  #threads = new Set();
+  #listsThreads;
   /** The actions whose promises are pending. */
   #pending = new Set();
 
   /** report: takes the JSON of an observation for the ledger. */
-  constructor({ options, isListening, roomBytes, openChats = [] }, storage, report) {
+  constructor({ options, isListening, listsThreads, roomBytes, openChats = [] }, storage, report) {
     this.#storage = storage;
     this.#roomBytes = roomBytes;
     this.#report = report;
+    this.#listsThreads = listsThreads;
     const client = new WukongClient({ ...options, storage: storage && { ...storage, setItem: this.#setItem } });
     this.#client = client;
     client.subscribe(() => this.#observe());
@@ -82,9 +87,16 @@ export class App {
     });
   }
 
+  get #chats() {
+    return [...this.#client.chats, ...this.#threads];
+  }
+
   /** Looks at all that a page could draw at this moment. */
   #observe() {
-    for (const chat of this.#client.chats) {
+    if (this.#listsThreads && this.#client.unreadThreads.some((each) => !(each.unread > 0 && each.isFollowing))) {
+      this.#reportOnce({ type: "fault", text: "unreadThreads has a thread without unread replies" });
+    }
+    for (const chat of this.#chats) {
       const { messages, pins, lastMessage } = chat;
       for (const { clientMsgNo, text, state, isRemoved } of messages.concat(pins, lastMessage ?? [])) {
         if (state === "failed") {
@@ -125,8 +137,13 @@ export class App {
   // -- the user's commands
 
   #findChat(key) {
-    const [type, id] = key.split(":");
-    return this.#client.chat(id, Number(type));
+    const [type, id, rootId] = key.split(/[:/]/);
+    const chat = this.#client.chat(id, Number(type));
+    const thread = rootId && chat.thread({ messageId: rootId });
+    if (thread) {
+      this.#threads.add(thread);
+    }
+    return thread ?? chat;
   }
 
   #findTargets({ chat: key, share }) {
@@ -166,11 +183,11 @@ export class App {
 
   discardFailed() {
     // After a jump, no public field shows a failed message that later ones have overtaken.
-    for (const chat of this.#client.chats.filter(({ store }) => store.outgoing.some((each) => each.error))) {
+    for (const chat of this.#chats.filter(({ store }) => store.outgoing.some((each) => each.error))) {
       chat.jumpToEnd();
     }
     this.#observe();
-    for (const chat of this.#client.chats) {
+    for (const chat of this.#chats) {
       for (const message of chat.messages.filter((each) => each.state === "failed")) {
         chat.discard(message);
       }
@@ -179,7 +196,7 @@ export class App {
 
   open({ chat: key }) {
     const chat = this.#findChat(key);
-    this.#opened.add(key);
+    this.#opened.add(toChatKey(chat.parent ?? chat));
     this.#closers.set(chat, this.#closers.get(chat) ?? chat.subscribe(() => {}));
   }
 
@@ -208,9 +225,14 @@ export class App {
     await Promise.all(chats.map(load));
   }
 
+  listOpenThreads() {
+    return [...this.#closers.keys()].filter((chat) => chat.parent).map(toChatKey);
+  }
+
   describe() {
     const pending = [...this.#pending].map((each) => each.name);
-    return { ...describeScreen(this.#client, [...this.#closers.keys()]), pending, opened: [...this.#opened] };
+    const screen = describeScreen(this.#client, [...this.#closers.keys()], this.#listsThreads);
+    return { ...screen, pending, opened: [...this.#opened] };
   }
 
   // -- the storage

@@ -1,5 +1,5 @@
 /** A program of the robot that stops, and resumes from its positions. */
-import { WukongClient } from "wukong-im-client";
+import { THREAD, WukongClient } from "wukong-im-client";
 import { signToken } from "wukong-im-client/backend";
 import { NODES } from "../ways.mjs";
 import { serveBackend } from "./device.mjs";
@@ -8,6 +8,7 @@ import { Events } from "./events.mjs";
 import { ledger } from "./ledger.mjs";
 import { createNetworkGlobals, log } from "./log.mjs";
 import { listen } from "./screen.mjs";
+import { chooseChatOrThread } from "./threads.mjs";
 import { call, GROUPS, toFields, USERS } from "./world.mjs";
 
 export const BOT_UID = "robot";
@@ -25,6 +26,8 @@ class Bot {
   #client;
   #positions;
   #events;
+  /** The event of the last reply that the present client has delivered. */
+  #lastReply;
 
   start() {
     this.#client ??= this.#createClient();
@@ -39,7 +42,11 @@ class Bot {
     const options = { ...login, uid: BOT_UID, start, chatCount: dice.pick([1, 3, undefined, undefined]) };
     log.push(`the bot starts with ${JSON.stringify(options)}`);
     const client = new WukongClient({ ...options, positions: this.#positions, WebSocket: network.WebSocket });
-    listen(client, (event) => this.#events.add(event));
+    this.#lastReply = undefined;
+    listen(client, (event) => {
+      this.#events.add(event);
+      this.#lastReply = event.name === "message" && event.channelType === THREAD ? event : this.#lastReply;
+    });
     client.start();
     return client;
   }
@@ -52,12 +59,18 @@ class Bot {
     this.#positions = this.#client.positions;
     this.#client.stop();
     this.#client = undefined;
+    this.#events.onStopped();
+    if (this.#lastReply && dice.chance(0.3)) {
+      this.#positions[`${THREAD}:${this.#lastReply.channelId}`] = this.#lastReply.messageSeq - 1;
+      this.#events.takeBack(this.#lastReply);
+      return `stop before it has finished with ${this.#lastReply.messageId}`;
+    }
     return "stop";
   }
 
   /** Another device of the robot reads a chat. */
   async readElsewhere(stepDice) {
-    const chat = stepDice.pick(CHATS);
+    const chat = await chooseChatOrThread(stepDice, stepDice.pick(CHATS), BOT_UID);
     const seq = (await ledger.readChannel(chat, BOT_UID)).at(-1)?.message_seq ?? 0;
     await call(BOT_UID, "read", { ...toFields(chat), seq });
     return { chat, seq };

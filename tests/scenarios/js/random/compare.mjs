@@ -3,7 +3,7 @@
  * The design page of the client lists what they leave out, and why.
  */
 import { isDeepStrictEqual } from "node:util";
-import { LIVE_ROOM } from "./world.mjs";
+import { homeOf, LIVE_ROOM } from "./world.mjs";
 
 /** The storage keeps this many messages of a chat. */
 const STORED_COUNT = 50;
@@ -32,7 +32,7 @@ function* compareMessage(place, actual, expected, { isLive, all, isUnlisted }) {
   }
   const ignored = {};
   if (!isLive) {
-    Object.assign(ignored, { reactions: null, isPinned: null, readCount: null });
+    Object.assign(ignored, { reactions: null, isPinned: null, readCount: null, thread: null });
   }
   if (isUnlisted) {
     ignored.readCount = null;
@@ -97,6 +97,11 @@ function* compareList(screen, fresh, isPartial, chatCount) {
   yield* compareFields("the list", describe(screen), describe(fresh));
 }
 
+function* compareUnreadThreads({ unreadThreads, list }, fresh) {
+  const expected = fresh.unreadThreads.filter(([key]) => list.includes(homeOf(key)));
+  yield* compareFields("the list", { unreadThreads }, { unreadThreads: expected });
+}
+
 /**
  * fresh: the screen of a new device that has loaded everything. isPartial: the screen comes from a full storage.
  * excused: the chats whose messages may differ.
@@ -107,6 +112,9 @@ export function* compareScreens(screen, fresh, { isOffline = false, isPartial = 
     return;
   }
   yield* compareList(screen, fresh, isPartial, chatCount);
+  if (screen.unreadThreads && !isOffline) {
+    yield* compareUnreadThreads(screen, fresh);
+  }
   for (const [key, chat] of Object.entries(screen.chats)) {
     const expected = fresh.chats[key];
     const isLive = chat.isOpen && !isOffline;

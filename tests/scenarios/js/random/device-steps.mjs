@@ -4,7 +4,7 @@
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import { ledger } from "./ledger.mjs";
-import { LIVE_ROOM, OTHERS, partnerOf, STEADY, USERS } from "./world.mjs";
+import { homeOf, LIVE_ROOM, OTHERS, partnerOf, rootIdOf, STEADY, USERS } from "./world.mjs";
 
 export function createContent({ dice, number }, word = "step") {
   return { type: 1, content: `${word} ${number}`, mention: { uids: [dice.pick([...USERS, "x", "y", "z"])] } };
@@ -16,7 +16,16 @@ function createMessage(step, word, clientMsgNo = `message-${step.number}`) {
   return { chat, clientMsgNo, content: createContent(step, word), share: dice.share(), isReply: dice.chance(0.25) };
 }
 
-const send = (word) => (step) => step.device.run("send", createMessage(step, word));
+/** Returns a step that takes a thread's chat instead of the thread. */
+export const inHome = (run) => (step) => run({ ...step, chat: homeOf(step.chat) });
+
+/** Users often open a thread to reply, and the other actions need its messages. */
+const send = (word) => async (step) => {
+  if (rootIdOf(step.chat) && step.dice.chance(0.5)) {
+    await step.device.run("open", { chat: step.chat });
+  }
+  await step.device.run("send", createMessage(step, word));
+};
 
 /** The reply is stored before its original has a seq, and the page may end before it is stored again. */
 async function replyAndLeave(step) {
@@ -91,9 +100,10 @@ export const DEVICE_STEPS = {
   },
   list: {
     markRead: [3, act("markRead")],
-    markUnread: [1, act("markUnread")],
-    setSwitch: [2, act("setSwitch")],
-    deleteChat: [1, (step) => step.chat !== STEADY && deleteChat(step)],
+    markUnread: [1, inHome(act("markUnread"))],
+    setSwitch: [2, inHome(act("setSwitch"))],
+    deleteChat: [1, inHome((step) => step.chat !== STEADY && deleteChat(step))],
+    follow: [4, (step) => rootIdOf(step.chat) && act("follow")(step)],
   },
   reading: {
     open: [5, ({ device, chat }) => device.run("open", { chat })],

@@ -1,6 +1,6 @@
 /** The record of what users and bots have written, and the checks that compare it with the pages and the server. */
 import { api } from "../setup.mjs";
-import { allChatsOf, GROUPS, toFields, toStoredFields, USERS } from "./world.mjs";
+import { allChatsOf, isInGroup, toFields, toStoredFields, USERS, withThreadId, withThreads } from "./world.mjs";
 
 /** A message id has the milliseconds since this time above its lowest 22 bits. */
 const ID_BASE_MS = 1_288_834_974_657;
@@ -119,7 +119,7 @@ class Ledger {
   /** Returns all messages of a user's chat, and notes them as stored. A step calls this before it deletes some. */
   async readChannel(chat, uid) {
     // The troll never leaves a group.
-    const reader = { ...toFields(chat), login_uid: GROUPS.includes(chat) ? "troll" : uid };
+    const reader = { ...withThreadId(toFields(chat)), login_uid: isInGroup(chat) ? "troll" : uid };
     const { messages: rows } = await api.channelMessagesync({ ...reader, limit: 10_000 });
     const channel = toStoredFields(chat, uid).channel_id;
     const key = `${this.generation} ${channel}`;
@@ -162,17 +162,17 @@ class Ledger {
     return this.#commands.filter((each) => each.chat === chat && (each.uid ?? uid) === uid).map((each) => each.id);
   }
 
-  /** Returns, by chat, the id of its last message and that of its last command. */
+  /** Returns, by chat and thread, the id of its last message and that of its last command. */
   async readLastIds(uid, chats) {
     const read = async (chat) => [
       [chat, BigInt((await this.readChannel(chat, uid)).at(-1)?.message_idstr ?? 0)],
       [`${chat} commands`, BigInt(this.listCommands(chat, uid).at(-1) ?? 0)],
     ];
-    return new Map((await Promise.all(chats.map(read))).flat());
+    return new Map((await Promise.all(withThreads(uid, chats).map(read))).flat());
   }
 
   async readAllChannels() {
-    const chats = USERS.flatMap((uid) => allChatsOf(uid).map((chat) => [chat, uid]));
+    const chats = USERS.flatMap((uid) => withThreads(uid, allChatsOf(uid)).map((chat) => [chat, uid]));
     const distinct = new Map(chats.map((each) => [toStoredFields(...each).channel_id, each]));
     await Promise.all([...distinct.values()].map((each) => this.readChannel(...each)));
   }

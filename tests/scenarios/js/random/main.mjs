@@ -15,7 +15,8 @@ import { OPERATOR_STEPS } from "./operator-steps.mjs";
 import { ChromiumPlatform, ContextPlatform, closeBrowser, MiniProgramPlatform } from "./platforms.mjs";
 import { BACK_END_STEPS, writeDuringOutage } from "./server-steps.mjs";
 import { checkWholeHistory, syncAndCheck } from "./sync.mjs";
-import { allChatsOf, chatsOf, createGroups, USERS } from "./world.mjs";
+import { chooseChatOrThread } from "./threads.mjs";
+import { allChatsOf, chatsOf, createGroups, USERS, withThreads } from "./world.mjs";
 
 const { SEED, WITHOUT = "" } = process.env;
 const ROUNDS_COUNT = 5;
@@ -38,7 +39,8 @@ function drawSettings(dice) {
     keepFailed: dice.chance(0.7),
     quoteCopy: dice.chance(0.5),
   };
-  return { options, isForwarded, isListening: dice.chance(0.7), firstNode: dice.below(3), hasStorage: true };
+  const uses = { isListening: dice.chance(0.7), listsThreads: dice.chance(0.6) };
+  return { options, isForwarded, ...uses, firstNode: dice.below(3), hasStorage: true };
 }
 
 function createDevice(uid, index) {
@@ -68,7 +70,7 @@ function chooseSteps() {
 }
 
 async function startPage(device, dice) {
-  const openChats = chatsOf(device.uid).filter(() => dice.chance(0.4));
+  const openChats = withThreads(device.uid, chatsOf(device.uid)).filter(() => dice.chance(0.4));
   if (dice.chance(UPDATE_PROBABILITY)) {
     device.settings = drawSettings(dice);
   }
@@ -85,7 +87,7 @@ async function takeStep(busyIndex) {
   const dice = new Dice(`${SEED} step ${number}`);
   const { subject, name, run, needsPage } = dice.pick(steps);
   const device = dice.pick(devices);
-  const chat = dice.chance(0.5) ? chatsOf(device.uid)[busyIndex] : dice.pick(chatsOf(device.uid));
+  const home = dice.chance(0.5) ? chatsOf(device.uid)[busyIndex] : dice.pick(chatsOf(device.uid));
   await sleep(dice.pick([0, 0, 5, 30]));
   if (WITHOUT.split(",").includes(subject)) {
     return;
@@ -93,8 +95,10 @@ async function takeStep(busyIndex) {
   if (needsPage && !device.page) {
     return dice.chance(0.5) && startPage(device, dice);
   }
-  const line = log.push(`${number}. ${device.name} ${chat} ${name}`) - 1;
+  const line = log.push(`${number}. ${device.name} ${name}`) - 1;
   try {
+    const chat = await chooseChatOrThread(dice, home, device.uid);
+    log[line] += ` in ${chat}`;
     const choices = await run({ dice, number, device, devices, chat });
     log[line] += choices == null ? "" : ` ${JSON.stringify(choices)}`;
   } catch (error) {

@@ -2,7 +2,7 @@
 import { until } from "../setup.mjs";
 import { compareFields, compareScreens } from "./compare.mjs";
 import { Device } from "./device.mjs";
-import { allChatsOf, call, GROUPS, LIVE_ROOM, toFields } from "./world.mjs";
+import { allChatsOf, call, homeOf, isInGroup, LIVE_ROOM, rootIdOf, threadsOf, toFields } from "./world.mjs";
 
 const decode = (base64) => Buffer.from(base64, "base64").toString();
 
@@ -25,6 +25,46 @@ async function readEntries(uid) {
     hasMore = page.more;
   }
   return entries;
+}
+
+/** Returns the summaries of all threads that a user can read, by the names of the threads. */
+async function readSummaries(uid, chats) {
+  const read = async (chat) => {
+    const { threads } = await call(uid, "threads", { ...toFields(chat), limit: 100 });
+    return threads.map((each) => [`${chat}/${each.root_message_id}`, each]);
+  };
+  const withThreads = chats.filter((chat) => threadsOf(uid, [chat]).length > 0);
+  return new Map((await Promise.all(withThreads.map(read))).flat());
+}
+
+function describeSummary(shape) {
+  const { reply_count: replyCount, repliers, timestamp, following: isFollowing, unread } = shape;
+  return { replyCount, repliers, timestamp, isFollowing, unread, isMentioned: shape.mention_seq > shape.read_seq };
+}
+
+/** Also notes in the screen the `firstSeqs` of the threads. */
+async function compareThreads(uid, screen) {
+  const readable = Object.keys(screen.chats).filter((key) => !screen.chats[key].isRefused);
+  const shapes = await readSummaries(
+    uid,
+    readable.filter((key) => !rootIdOf(key)),
+  );
+  const findSummary = (key) => shapes.get(key) && describeSummary(shapes.get(key));
+  const problems = [];
+  for (const [key, { row, messages }] of Object.entries(screen.chats)) {
+    problems.push(...compareFields(key, { summary: row.summary }, { summary: findSummary(key) }));
+    for (const { messageId, thread } of messages) {
+      problems.push(
+        ...compareFields(`${key}/${messageId}`, { thread }, { thread: findSummary(`${key}/${messageId}`) }),
+      );
+    }
+  }
+  const unread = [...shapes].filter(([key, shape]) => shape.unread && screen.serverList.includes(homeOf(key)));
+  const actual = screen.unreadThreads.map(([key, { root, ...summary }]) => [key, summary]);
+  const expected = unread.map(([key]) => [key, findSummary(key)]);
+  problems.push(...compareFields("unreadThreads", Object.fromEntries(actual), Object.fromEntries(expected)));
+  screen.firstSeqs = new Map([...shapes].map(([key, shape]) => [key, shape.last_reply_seq - shape.reply_count + 1]));
+  return problems;
 }
 
 function describeRow(row, isShown) {
@@ -67,27 +107,28 @@ async function compareWithServer(device, screen) {
   const unread = entries.reduce((sum, entry) => sum + (entry.muted ? 0 : entry.unread), 0);
   const actual = { chats: screen.list.toSorted(), blocked: screen.blocked, unread: screen.unread };
   const problems = [...compareFields("the list", actual, { chats: keys.toSorted(), blocked, unread })];
-  const isShownIn = (key) => (sender) => !(GROUPS.includes(key) && blocked.includes(sender));
+  const isShownIn = (key) => (sender) => !(isInGroup(key) && blocked.includes(sender));
   for (const [index, key] of keys.entries()) {
     screen.chats[key].isLastHidden = !isShownIn(key)(entries[index].message?.from_uid);
     screen.chats[key].firstSeq = entries[index].first_seq;
     problems.push(...compareEntry(key, screen.chats[key], entries[index]));
   }
-  for (const key of screen.chats[LIVE_ROOM].isRefused ? keys : [...keys, LIVE_ROOM]) {
+  const withoutEntries = Object.keys(screen.chats).filter((key) => key === LIVE_ROOM || rootIdOf(key));
+  for (const key of [...keys, ...withoutEntries.filter((each) => !screen.chats[each].isRefused)]) {
     problems.push(...compareRows(key, screen.chats[key], await readHistory(device, key), isShownIn(key)));
   }
-  return problems;
+  return [...problems, ...(await compareThreads(uid, screen))];
 }
 
-/** Returns the screen of a new device that has loaded everything, and the problems of that device itself. */
-export async function readNewDevice({ uid }) {
-  const device = new Device(`new device of ${uid}`, uid, { options: { pageCount: 100 } });
+/** Returns the screen of a new device that has loaded all chats and these threads, and the problems of that device itself. */
+export async function readNewDevice({ uid }, threads) {
+  const device = new Device(`new device of ${uid}`, uid, { options: { pageCount: 100 }, listsThreads: true });
   const refresh = () => until(() => device.run("call", { method: "refresh" }));
   await device.start();
   await until(async () => (await device.run("describe")).state === "connected");
   await refresh();
   const closed = await device.run("describe");
-  await device.run("loadEverything", { chats: allChatsOf(uid) });
+  await device.run("loadEverything", { chats: [...allChatsOf(uid), ...threads] });
   await refresh();
   const opened = await device.run("describe");
   await device.leave();

@@ -5,7 +5,7 @@ import { askOperator } from "./environment.mjs";
 import { ledger } from "./ledger.mjs";
 import { members } from "./members.mjs";
 import { openStreams, post } from "./server-steps.mjs";
-import { call, chatsOf, createGroups, GROUPS, toFields, USERS } from "./world.mjs";
+import { call, chatsOf, createGroups, GROUPS, homeOf, roots, toFields, USERS, withThreads } from "./world.mjs";
 
 /** The request to the operator that returns the server to its last backup or disk snapshot. */
 let wayBack;
@@ -47,17 +47,19 @@ async function readEnds(uid) {
     const page = await call(uid, "history", { ...toFields(chat), limit: 1 }).catch(() => ({}));
     return [chat, { lastSeq: page.last_seq, cursor: page.cursor }];
   };
-  return Object.fromEntries(await Promise.all(chatsOf(uid).map(read)));
+  return Object.fromEntries(await Promise.all(withThreads(uid, chatsOf(uid)).map(read)));
 }
 
 /** A rollback keeps the epoch, so only a lost message tells a chat of lost changes (docs/javascript.md#after-a-restore). */
 async function excuseLostChanges(device) {
   const screen = device.page && (await device.run("describe"));
-  for (const [chat, { cursor }] of Object.entries(await readEnds(device.uid))) {
-    const kept = endsInSnapshot[device.uid][chat];
+  const findKept = (chat) => endsInSnapshot[device.uid][chat] ?? { lastSeq: 0 };
+  const showsLostMessage = (chat) => {
     const { messages = [], lastMessage = [] } = screen?.chats[chat] ?? {};
-    const showsLostMessage = messages.concat(lastMessage).some((each) => each.messageSeq > kept.lastSeq);
-    if (cursor !== kept.cursor && !showsLostMessage) {
+    return messages.concat(lastMessage).some((each) => each.messageSeq > findKept(chat).lastSeq);
+  };
+  for (const [chat, { cursor }] of Object.entries(await readEnds(device.uid))) {
+    if (cursor !== findKept(chat).cursor && !showsLostMessage(chat) && !showsLostMessage(homeOf(chat))) {
       device.chatsWithLostChanges.add(chat);
     }
   }
@@ -88,7 +90,8 @@ async function copyOrReturn(step) {
   membersInCopy = request ? membersInCopy : members.copy();
   if (request) {
     await replaceData(devices, request, async () => {
-      for (const chat of chatsOf(step.device.uid)) {
+      // The root of a thread may be lost, and the server then refuses the reply.
+      for (const chat of withThreads(step.device.uid, chatsOf(step.device.uid))) {
         await post({ ...step, chat }, dice.pick([0, 1, 2, 3, 8]));
       }
     });
@@ -104,6 +107,7 @@ async function copyOrReturn(step) {
 
 function install({ devices, dice }) {
   return replaceData(devices, "install", async () => {
+    roots.clear();
     await createGroups(dice);
     ledger.installation++;
   });

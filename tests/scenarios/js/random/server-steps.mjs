@@ -3,20 +3,25 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { api } from "../setup.mjs";
 import { person } from "../ways.mjs";
 import { BOT_UID, bot } from "./bot.mjs";
-import { createContent } from "./device-steps.mjs";
+import { createContent, inHome } from "./device-steps.mjs";
 import { ledger } from "./ledger.mjs";
 import { CLOCK_SKEW_S, drawSize } from "./limits.mjs";
 import { members } from "./members.mjs";
+import { chooseChatOrThread } from "./threads.mjs";
 import {
   CHANGING_GROUPS,
   GROUPS,
+  isInGroup,
   LIVE_ROOM,
   OTHERS,
+  rootIdOf,
   STEADY,
   strangers,
   toFields,
   toStoredFields,
   USERS,
+  withThreadId,
+  withThreads,
 } from "./world.mjs";
 
 const OPEN_STREAMS_LIMIT_COUNT = 2;
@@ -26,9 +31,9 @@ export const openStreams = new Set();
 // -- messages
 
 function chooseSender({ dice, chat, device }) {
-  return GROUPS.includes(chat)
+  return isInGroup(chat)
     ? { ...toFields(chat), from_uid: dice.pick(OTHERS) }
-    : { ...person(device.uid), from_uid: "robot" };
+    : { ...toFields(chat), ...person(device.uid), from_uid: rootIdOf(chat) ? toFields(chat).channel_id : "robot" };
 }
 
 export async function post(step, count) {
@@ -46,15 +51,17 @@ async function postCommand({ chat, device }) {
   return { ...target, id: sent.message_id };
 }
 
-/** A stranger begins a chat with the user, or writes in it again. */
+/** A stranger begins a chat with the user, or writes in it again. A reply does not move that chat up in the list. */
 async function postAsStranger(dice, uid) {
   const sender = `stranger${dice.below(STRANGERS_LIMIT_COUNT)}`;
   const count = dice.pick([1, drawSize(dice)]);
+  const chat = strangers[uid].has(sender) ? await chooseChatOrThread(dice, `1:${sender}`, uid) : `1:${sender}`;
+  const fields = { ...toFields(chat), ...person(uid), from_uid: sender };
   strangers[uid].add(sender);
   for (let index = 0; index < count; index++) {
-    await api.messageSend({ ...person(uid), from_uid: sender, payload: "hello", header: { red_dot: 1 } });
+    await api.messageSend({ ...fields, payload: "hello", header: { red_dot: 1 } });
   }
-  return `${count} from ${sender} to ${uid}`;
+  return `${count} in ${chat} to ${uid}`;
 }
 
 /** Strangers write while all networks are cut, for longer than the client allows for the clocks of nodes. */
@@ -87,7 +94,7 @@ async function applyRetention({ dice, chat, device }) {
   const fields = toStoredFields(chat, device.uid);
   const count = 1 + dice.below(8);
   ledger.hasSilentChange = true;
-  await ledger.readChannel(chat, device.uid);
+  await Promise.all(withThreads(device.uid, [chat]).map((each) => ledger.readChannel(each, device.uid)));
   await api.retentionSet({ ...fields, count });
   await api.retentionRun(fields);
   ledger.onRetention(chat, device.uid, count);
@@ -98,7 +105,10 @@ async function applyRetention({ dice, chat, device }) {
 // -- streams
 
 async function beginStream(step) {
-  const stream = { fields: { ...chooseSender(step), client_msg_no: `stream-${step.number}` }, drafts: [""] };
+  const stream = {
+    fields: { ...withThreadId(chooseSender(step)), client_msg_no: `stream-${step.number}` },
+    drafts: [""],
+  };
   ledger.streams.set(stream.fields.client_msg_no, stream);
   await api.messageSend({ ...stream.fields, is_stream: 1, payload: { type: 1, content: "" }, header: { red_dot: 1 } });
   openStreams.add(stream);
@@ -159,7 +169,8 @@ function changeMember(chats, isAdded) {
   return async (step) => {
     const { dice } = step;
     const [chat, uid] = [dice.pick(chats), chooseMember(step)];
-    const send = () => api.messageSend({ ...toFields(chat), payload: `near ${step.number}` });
+    const near = await chooseChatOrThread(dice, chat, uid);
+    const send = () => api.messageSend({ ...toFields(near), payload: `near ${step.number}` });
     // A live room sends no hint to a user who joins it, so a page that it has refused waits for its next message.
     const needsMessage = isAdded && chat === LIVE_ROOM && uid !== BOT_UID;
     // A permanent member stays one. The server removes a temporary one who is offline.
@@ -201,14 +212,14 @@ export const BACK_END_STEPS = {
   },
   deletion: {
     erase: [2, erase],
-    retention: [1, (step) => step.chat !== STEADY && applyRetention(step)],
+    retention: [1, inHome((step) => step.chat !== STEADY && applyRetention(step))],
   },
   streams: {
     addWord: [12, continueStream(addWord)],
     replaceDraft: [1, continueStream(replaceDraft)],
     endStream: [3, continueStream(endStream)],
   },
-  commands: { postCommand: [4, postCommand] },
+  commands: { postCommand: [4, inHome(postCommand)] },
   bot: {
     stopOrStartBot: [3, () => bot.stopOrStart()],
     readAsBot: [1, ({ dice }) => bot.readElsewhere(dice)],

@@ -7,7 +7,7 @@ import { ledger } from "./ledger.mjs";
 import { log } from "./log.mjs";
 import { readNewDevice } from "./new-device.mjs";
 import { ChromiumPlatform } from "./platforms.mjs";
-import { allChatsOf, LIVE_ROOM, toFields } from "./world.mjs";
+import { allChatsOf, LIVE_ROOM, toFields, withThreads } from "./world.mjs";
 
 const SETTLE_MS = Number(process.env.SETTLE_MS ?? 30_000);
 const FIRST_PAUSE_MS = 50;
@@ -17,9 +17,20 @@ const STALE_AFTER_MS = 1_600;
 
 /** The results of `readNewDevice` in this sync. */
 const newDevices = new Map();
+/** By uid, the threads that are open on one of the user's devices. */
+let openThreads;
+
+async function forgetNewDevices(devices) {
+  newDevices.clear();
+  openThreads = new Map();
+  for (const device of devices) {
+    const threads = await device.run("listOpenThreads");
+    openThreads.set(device.uid, new Set(threads).union(openThreads.get(device.uid) ?? new Set()));
+  }
+}
 
 async function getNewDevice(device) {
-  newDevices.set(device.uid, newDevices.get(device.uid) ?? readNewDevice(device));
+  newDevices.set(device.uid, newDevices.get(device.uid) ?? readNewDevice(device, openThreads.get(device.uid)));
   return newDevices.get(device.uid);
 }
 
@@ -77,7 +88,8 @@ async function checkScreen(device, chatCount = device.chatCount) {
   await device.run("discardFailed");
   const screen = await device.run("describe");
   const options = { chatCount, excused: device.chatsWithLostChanges };
-  const missed = device.page.events.findMissed(allChatsOf(device.uid), (chat) => fresh.chats[chat]?.firstSeq);
+  const findFirstSeq = (chat) => fresh.chats[chat]?.firstSeq ?? fresh.firstSeqs.get(chat);
+  const missed = device.page.events.findMissed(allChatsOf(device.uid), findFirstSeq);
   return [...compareScreens(screen, fresh, options), ...missed, ...problems];
 }
 
@@ -128,7 +140,7 @@ export async function syncAndCheck(devices) {
   await revealLossInLiveRoom(devices);
   await ledger.readAllChannels();
   await settle(devices, "outbox", checkSent);
-  newDevices.clear();
+  await forgetNewDevices(devices);
   // The later stages run after a difference too, because they show whether it outlives a refresh and a reload.
   const differences = [];
   const collect = (error) => differences.push(error.message);
@@ -148,6 +160,8 @@ export async function syncAndCheck(devices) {
 }
 
 export async function checkWholeHistory(devices) {
-  await Promise.all(devices.map((device) => device.run("loadEverything", { chats: allChatsOf(device.uid) })));
+  const load = (device) => device.run("loadEverything", { chats: withThreads(device.uid, allChatsOf(device.uid)) });
+  await Promise.all(devices.map(load));
+  await forgetNewDevices(devices);
   await settle(devices, "whole history", checkScreen);
 }

@@ -1,5 +1,5 @@
 /** The users and chats of a run. */
-import { GROUP, PERSON } from "wukong-im-client";
+import { GROUP, PERSON, THREAD } from "wukong-im-client";
 import { api } from "../setup.mjs";
 import { GRANTS } from "../ways.mjs";
 
@@ -19,18 +19,48 @@ export const chatsOf = (uid) => [...GROUPS, `${PERSON}:${partnerOf(uid)}`, `${PE
 export const strangers = Object.fromEntries(USERS.map((uid) => [uid, new Set()]));
 export const allChatsOf = (uid) => [...chatsOf(uid), ...[...strangers[uid]].map((each) => `${PERSON}:${each}`)];
 
+/** By the stored id of a chat, the ids of the roots that steps have chosen. A thread is named `CHAT/ROOT`. */
+export const roots = new Map();
+const rootsOf = (chat, uid) => roots.get(toStoredFields(chat, uid).channel_id) ?? [];
+export const threadsOf = (uid, chats = allChatsOf(uid)) =>
+  chats.flatMap((chat) => rootsOf(chat, uid).map((rootId) => `${chat}/${rootId}`));
+export const withThreads = (uid, chats) => [...chats, ...threadsOf(uid, chats)];
+/** Returns a thread's chat, and any other chat as it is. */
+export const homeOf = (chat) => chat.split("/")[0];
+export const rootIdOf = (chat) => chat.split("/")[1];
+export const isInGroup = (chat) => GROUPS.includes(homeOf(chat));
+
+export function addThread(chat, uid, rootId) {
+  roots.set(toStoredFields(chat, uid).channel_id, [...new Set([...rootsOf(chat, uid), rootId])]);
+  return `${chat}/${rootId}`;
+}
+
 /** Makes a user's call through the API. */
 export const call = (uid, name, body = {}) => api.userCall({ uid, call: name, body, grants: GRANTS }, { raw: true });
 
 export function toFields(chat) {
-  const [type, id] = chat.split(":");
-  return { channel_id: id, channel_type: Number(type) };
+  const [type, id, rootId] = chat.split(/[:/]/);
+  return { channel_id: id, channel_type: Number(type), ...(rootId && { thread_root_message_id: rootId }) };
+}
+
+/** Names a thread by its own id, instead of its chat and its root. */
+export function withThreadId({ thread_root_message_id: rootId, ...fields }) {
+  const name = Buffer.from(fields.channel_id).toString("base64url");
+  return rootId
+    ? { ...fields, channel_id: `t1/${fields.channel_type}/${rootId}/${name}`, channel_type: THREAD }
+    : fields;
+}
+
+/** Returns the name of the chat or thread that an event has. */
+export function toChat(channelId, channelType) {
+  const [, type, rootId, name] = channelId.split("/");
+  return channelType === THREAD ? `${type}:${Buffer.from(name, "base64url")}/${rootId}` : `${channelType}:${channelId}`;
 }
 
 /** Returns the fields by which operators name a user's chat. */
 export function toStoredFields(chat, uid) {
   const fields = toFields(chat);
-  return GROUPS.includes(chat) ? fields : { ...fields, channel_id: [uid, fields.channel_id].sort().join("@") };
+  return withThreadId(isInGroup(chat) ? fields : { ...fields, channel_id: [uid, fields.channel_id].sort().join("@") });
 }
 
 /** A group may begin with several pages of history. */
