@@ -4,9 +4,11 @@ import json
 
 import pytest
 
+from tests.channel.integrations.test_bot_queue import LUNCH, with_bots
 from tests.channel.slot import Slot
 from wukong.channel import commands
 from wukong.channel.commands import CHECK_USER, CONVERSATION_OP_DELETE, PutChannel, SendMessage, UpdateConversation
+from wukong.channel.integrations.bot_queue import list_questions
 from wukong.channel.messages import pins
 from wukong.channel.messages.views.access import access_of
 from wukong.channel.schema.effects import ChatChanged, FanOut, MessageChanged
@@ -94,3 +96,17 @@ def test_new_followers_other_than_the_sender_get_a_hint_after_the_push_or_the_ed
     assert hints() == [MessageChanged, (TEAM, ["cat"])]
     send(slot, thread, mention)
     assert hints() == [FanOut]
+
+
+def test_a_member_follows_when_the_end_of_a_streamed_answer_mentions_them():
+    slot = with_bots("helper")
+    slot.do(PutChannel(LUNCH, None, ["ann", "cat"]))
+    thread = Thread(LUNCH, send(slot, LUNCH)).channel
+    send(slot, thread)
+    *_, (question_id, _) = list_questions(slot.state, "helper", after_id=0, limit=10)
+    slot.do(commands.AnswerQuestion("helper", question_id, b"", "n", is_partial=True))
+    slot.effects()
+    slot.do(commands.AnswerQuestion("helper", question_id, b'{"mention":{"uids":["cat"]}}', "n"))
+    view = access_of(slot.state, thread, "cat")
+    assert (view.is_following, view.read_seq, view.mention_seq) == (True, 1, 2)
+    assert ChatChanged(LUNCH, ["cat"]) in slot.effects()
