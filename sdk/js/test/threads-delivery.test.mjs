@@ -245,3 +245,30 @@ chatTest("an offline edit causes an update in a chat whose first entry comes aft
   await world.whileDisconnected(() => [thread.edit(reply, "edited"), team.store("moves up")]);
   assert.deepEqual(updated, ["edited"]);
 });
+
+chatTest("a stream whose thread is refused is read once, and doesn't hide the end of another", async (world, team) => {
+  const [refused, kept] = createThreads(team, 2);
+  const { updated } = await world.start({ listens: true });
+  const [, stream] = [refused.stream(), kept.stream()];
+  await world.pass();
+  world.answers.messages = (answer) =>
+    answer.messages[0].message_idstr === stream.row.message_idstr ? answer : failWith(403)();
+  await world.callsOf(() => [stream.write("whole"), stream.end()]);
+  assert.deepEqual(updated, ["whole"]);
+  assert.ok(!(await world.callsOf(() => world.whileDisconnected())).includes("messages"));
+});
+
+chatTest("a push beyond the list waits for the unread replies with which the program starts", async (world, team) => {
+  const [thread] = createThreads(team, 1);
+  thread.store("read", "ann");
+  thread.store("unread");
+  team.state.read_seq = 1;
+  world.group("newer").fill(1, "ann");
+  world.group("newer").state.read_seq = 1;
+  const { promise: released, resolve: release } = Promise.withResolvers();
+  world.answers.sync = (answer, body) => (body.replied_after ? released.then(() => answer) : answer);
+  const { heard } = await world.start({ listens: true, start: "unread", chatCount: 1 });
+  await world.callsOf(() => thread.post("pushed"));
+  await world.callsOf(release);
+  assert.deepEqual(heard, ["unread", "pushed"]);
+});

@@ -10,7 +10,7 @@ const HEARD_LIMIT_COUNT = 1_000;
 const PAGE_COUNT = 100;
 const SEQS_LIMIT_COUNT = 100;
 
-type Heard = Pick<Message, "channelId" | "messageSeq" | "version" | "isStreaming">;
+type Heard = Pick<Message, "channelId" | "messageSeq"> & { version: number; isStreaming: boolean };
 
 export class ReplyUpdates {
   #chat: ParentChat;
@@ -118,11 +118,25 @@ export class ReplyUpdates {
   async #readStreams(): Promise<void> {
     const unfinished = [...this.#heard.values()].filter((each) => each.isStreaming);
     for (const id of new Set(unfinished.map((each) => each.channelId))) {
-      const seqs = unfinished.filter((each) => each.channelId === id).map((each) => each.messageSeq);
-      await this.#reportLater(
-        await this.#context.list.peek(id, THREAD).reader.fetchMessages(seqs.slice(-SEQS_LIMIT_COUNT)),
+      const asked = unfinished.filter((each) => each.channelId === id).slice(-SEQS_LIMIT_COUNT);
+      const replies = await this.#fetch(
+        id,
+        asked.map((each) => each.messageSeq),
       );
+      await this.#reportLater(replies);
+      const found = replies.map((each) => this.#heard.get(each.messageId));
+      // The others are deleted or lost, so they never end.
+      for (const heard of asked.filter((each) => !found.includes(each))) {
+        heard.isStreaming = false;
+      }
     }
+  }
+
+  /** A thread that is refused has no replies, so that it doesn't keep the others from being read. */
+  async #fetch(threadId: string, seqs: number[]): Promise<Message[]> {
+    const { background, list } = this.#context;
+    const request = list.peek(threadId, THREAD).reader.fetchMessages(seqs);
+    return request.catch((error) => (background.isFinal(error) ? [] : Promise.reject(error)));
   }
 
   async #reportLater(replies: Message[]): Promise<void> {
@@ -133,6 +147,7 @@ export class ReplyUpdates {
         const [completed = reply] = isLoading
           ? await this.#context.list.peek(reply.channelId, THREAD).reader.addOriginals([reply])
           : [];
+        this.#context.background.requireRunning();
         this.report(this.#chat.keyed.show(completed));
       }
     }
