@@ -220,7 +220,6 @@ class Site:
             self.replies[chat].append((root_id, sent.message_id))
 
     async def edit_replies(self, user, chat):
-        chat = self.random.choice([each for each in self.members if self.replies[each]] or [chat])
         for root_id, reply_id in self.random.choices(self.replies[chat], k=4) if self.replies[chat] else []:
             text = uuid.uuid4().hex
             await retry(self.admin.edit_message, "x", *thread_channel(*chat, root_id), reply_id, text)
@@ -386,6 +385,14 @@ class Site:
             await self.send_replies(user, chat, 2)
         await user.stop()
 
+    async def miss_replies(self, user, chat):
+        """A chat that the user has read gets replies and edits while the program is offline, and nothing follows."""
+        chat = self.random.choice([each for each in self.members if self.roots[each]] or [chat])
+        for step in (self.add, self.check, self.read_on_another_device, self.drop_connection):
+            await step(user, chat)
+        for step in (self.send_replies, self.edit_replies, self.check):
+            await step(user, chat)
+
     async def take_step(self, steps):
         step, user, chat = map(self.random.choice, (steps, self.users, list(self.members)))
         print(step.__name__, user, chat)
@@ -405,6 +412,7 @@ class Site:
             await self.start(user)
         steps += [self.resume, self.check, self.drop_connection, self.edit_replies] * 2
         steps += [self.reply, self.reply_in_thread, self.pause_reading, self.stop, self.restart, self.interrupt_replies]
+        steps += [self.miss_replies]
         for number in range(STEPS_COUNT):
             if number in incidents:
                 print(incidents[number].__name__)
