@@ -37,7 +37,7 @@ async def test_a_user_reads_from_the_first_unread_message_replies_and_reacts(
             await ann.expect("inbox.chat.unread", 0)
 
             await ann.click(".message .more")
-            await ann.click("[role=menuitem]", "Reply")
+            await ann.click("[role=menuitem]:first-of-type", "Reply")
             await ann.type(f"yes @b{ENTER}{ENTER}")
             await expect(line(ben, "yes").locator(".mention")).to_have_text("@Ben")
             await expect(line(ben, "yes").locator(".quote")).to_contain_text("number 60.")
@@ -46,6 +46,11 @@ async def test_a_user_reads_from_the_first_unread_message_replies_and_reacts(
             await expect(button(ben, "🎉 2")).to_be_visible()
             await choose(line(ben, "number 60."), "Recall", "Recall")
             await ann.expect("texts('.log').join().includes('number 60.')", False)
+
+            await ann.click(".message .more")
+            await ann.click("[role=menuitem]", "Reply in thread")
+            await ann.type(f"aside{ENTER}")
+            await expect(line(ben, "yes").locator(".replies")).to_contain_text("1 reply")
 
 
 async def test_a_picture_and_a_text_that_wait_offline_survive_a_reload_and_arrive_once(
