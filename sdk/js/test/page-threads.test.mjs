@@ -43,9 +43,9 @@ pageTest("the panel has its own field and draft, and its messages have no thread
   await page.useMenu("1", "Reply in thread");
   assert.deepEqual([readThread(page), page.focusedLabel], [["1", "first", "second"], "Reply in thread"]);
   assert.equal(page.readLabels(".thread .toolbar button").includes("Reply in thread"), false);
-  assert.deepEqual(page.findAll(".thread .replies"), []);
+  assert.deepEqual(page.read(".thread .replies"), []);
   await page.useMenu("second", "Reply");
-  assert.equal(page.focused, page.find(".thread textarea"));
+  assert.ok(page.focused.matches(".thread textarea"));
   await page.type("mine", ".thread textarea");
   await page.press("Enter");
   assert.deepEqual([thread.rows.length, team.rows.length, page.find("textarea").value], [3, 1, "for the chat"]);
@@ -59,8 +59,8 @@ pageTest("Escape cancels a quote first, then closes the thread and returns the f
   await page.press("Escape", { isComposing: true });
   assert.deepEqual([page.findAll(".subject").length, page.findAll(".thread").length], [0, 1]);
   await page.press("Escape");
-  assert.equal(page.element.thread, null);
-  assert.equal(page.focused, page.find(".replies"));
+  assert.equal(page.element.thread?.id, undefined);
+  assert.ok(page.focused.matches(".replies"));
 });
 
 pageTest("a follower's replies are unread until the panel shows them", async (page, world, team) => {
@@ -101,19 +101,19 @@ pageTest(
     await page.click(page.find(".unread-threads button"));
     await world.pass();
     assert.deepEqual([element.chat.id, readThread(page)], ["other", ["my question", "1", "2"]]);
-    assert.deepEqual(page.findAll(".unread-threads"), []);
+    assert.deepEqual(page.read(".unread-threads"), []);
     await page.set({ channel: "team" });
     await page.set({ channel: "other" });
-    assert.deepEqual([element.thread, events], [null, ["other", undefined]]);
+    assert.deepEqual([element.thread?.id, events], [undefined, ["other", undefined]]);
   },
 );
 
 pageTest("the id of a thread opens it beside its chat", async (page, _world, team) => {
   const thread = await open(page, team);
   await page.set(toIds(thread));
-  assert.deepEqual([page.element.chat, readThread(page)], [page.chat, ["1", "first", "second"]]);
+  assert.deepEqual([page.element.chat.id, readThread(page)], ["team", ["1", "first", "second"]]);
   await page.click("Close the thread");
-  assert.deepEqual([page.element.chat, page.element.thread], [page.chat, null]);
+  assert.deepEqual([page.element.chat.id, readThread(page)], ["team", []]);
 });
 
 pageTest("a hit in a thread opens it in place of the search, which keeps its hits", async (page, world, team) => {
@@ -123,10 +123,10 @@ pageTest("a hit in a thread opens it in place of the search, which keeps its hit
   await page.type("first", ".search input");
   await world.pass();
   await page.click(page.find(".results .row"));
-  assert.deepEqual([page.read(".words", page.focused), page.findAll(".panel")], [["first"], []]);
+  assert.deepEqual([page.read(".words", page.focused), page.read(".panel")], [["first"], []]);
   await page.click("Search this chat");
-  assert.deepEqual([page.element.thread, page.read("mark")], [null, ["first"]]);
-  assert.equal(page.focused, page.find(".search input"));
+  assert.deepEqual([readThread(page), page.read("mark")], [[], ["first"]]);
+  assert.ok(page.focused.matches(".search input"));
 });
 
 pageTest("the app draws replies, and the root in both places", async (page, _world, team) => {
