@@ -152,6 +152,8 @@ async def test_a_thread_does_not_exist_for_a_member_from_whom_its_root_is_hidden
         ("/channel/slow_mode", {"seconds": 5}),
         ("/channel/delete", {}),
         ("/conversations/setUnread", {"uid": "a", "unread": 1}),
+        ("/message/cmd/bind", {"uid": "a"}),
+        ("/message/cmd/unbind", {"uids": ["a"]}),
     ],
 )
 async def test_nothing_gives_a_thread_members_or_rules_of_its_own(api, path, body):

@@ -8,7 +8,7 @@ from typing import Annotated, Final, cast
 import msgspec
 
 from wukong.api.chats.command_pages import CommandPages
-from wukong.api.data.slots import Slots, check_id
+from wukong.api.data.slots import Slots, check_id, refuse_thread
 from wukong.api.http import responses
 from wukong.api.http.body import Int, Uint8, Uint64
 from wukong.api.http.fields import CHANNEL_ID, CHANNEL_TYPE, Required
@@ -110,6 +110,7 @@ class CommandBindings:
     @post("/message/cmd/bind", example={**EXAMPLE_GROUP, "uid": "bob"}, is_change=False)
     async def bind(self, body: CommandBindingBody) -> Ok:
         """Has no effect, because members receive a channel's command messages without a binding."""
+        refuse_thread(ChannelId(body.channel_type, body.channel_id))
         return OK
 
     @post("/message/cmd/unbind", example={**EXAMPLE_GROUP, "uid": "bob"}, is_change=False)
@@ -118,4 +119,5 @@ class CommandBindings:
 
         To stop a user from receiving a channel's command messages, remove the user from the channel.
         """
+        refuse_thread(ChannelId(body.channel_type, body.channel_id))
         return OK
