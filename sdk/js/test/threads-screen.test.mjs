@@ -1,7 +1,7 @@
 /** What pages show of threads: summaries, open threads and the unread ones. */
 import assert from "node:assert/strict";
 import { THREAD } from "../src/wukong-client.js";
-import { chatTest, failWith, textsOf } from "./chat-world.mjs";
+import { chatTest, failWith, quoteOf, textsOf } from "./chat-world.mjs";
 
 const countsOf = (chat) => chat.messages.map((each) => each.thread?.replyCount ?? 0);
 const unreadOf = (client) => client.unreadThreads.map(({ root, unread }) => [root.text, unread]);
@@ -258,3 +258,31 @@ chatTest("a kept reply that fails after a reload causes an error while its threa
   assert.match(world.errors.splice(0).join(), /^send has failed/);
   assert.equal(thread.lastMessage.state, "failed");
 });
+
+chatTest("unread threads of one second are in the order of their last replies", async (world, team) => {
+  const threads = team.fill(3, "ann").map((root) => team.thread(root));
+  for (const index of [0, 2, 1]) {
+    threads[index].fill(1);
+  }
+  const { client } = await world.start();
+  await world.callsOf(() => client.unreadThreads);
+  assert.deepEqual(
+    unreadOf(client).map(([text]) => text),
+    ["2", "3", "1"],
+  );
+});
+
+chatTest(
+  "a root outside the loaded messages gets its quote, and its thread is muted with the chat",
+  async (world, team) => {
+    const root = team.store(quoteOf(team.store("original"), "forged"));
+    team.fill(5);
+    team.thread(root).fill(1);
+    team.state.muted = true;
+    const { chat } = await world.start({ isOpen: true, pageCount: 2 });
+    const thread = chat.thread({ messageId: root.message_idstr });
+    thread.subscribe(() => {});
+    await world.pass();
+    assert.deepEqual([thread.root.reply.text, thread.isMuted], ["original", true]);
+  },
+);
