@@ -62,8 +62,7 @@ class Site:
         if not root_id:
             self.root_ids[group].append(sent.message_id)
         for uid in self.members[group]:
-            if self.is_checked(uid, row):
-                self.expected[uid][row].append(word)
+            self.expected[uid][row].append(word)
         self.delivery_count += len(self.members[group])
 
     async def change(self, group: str, uid: str) -> None:
@@ -101,15 +100,8 @@ class Site:
             await asyncio.gather(asyncio.to_thread(victim.start), *map(self.start, resuming))
         await asyncio.to_thread(self.cluster.wait_healthy)
 
-    def is_checked(self, uid: str, row: str) -> bool:
-        """The JavaScript client doesn't catch up on replies."""
-        return isinstance(self.programs[uid], PythonReceiver) or not row.endswith(REPLIES)
-
     def received(self) -> dict[str, Any]:
-        return {
-            uid: {row: words for row, words in program.words.items() if self.is_checked(uid, row)}
-            for uid, program in self.programs.items()
-        }
+        return {uid: program.words for uid, program in self.programs.items()}
 
 
 @pytest.mark.parametrize("seed", seeds([1]))
