@@ -211,7 +211,7 @@ for (const isOffline of [false, true]) {
       await world.callsOf(() => client.unreadThreads);
       const end = () => [stream.write("whole"), stream.end()];
       await (isOffline ? world.whileDisconnected(end) : world.callsOf(end));
-      assert.deepEqual(unreadOf(client), [["whole", 1]]);
+      assert.deepEqual([unreadOf(client), client.unreadThreads[0].root.isStreaming], [[["whole", 1]], false]);
     },
   );
 }
