@@ -286,3 +286,17 @@ chatTest(
     assert.deepEqual([thread.root.reply.text, thread.isMuted], ["original", true]);
   },
 );
+
+chatTest("a closed thread keeps no text of a stream, which a restore may take back", async (world, team) => {
+  const rows = team.thread(team.store("root"));
+  const { chat } = await world.start({ isOpen: true });
+  const thread = chat.thread(chat.messages[0]);
+  const stream = rows.stream();
+  await world.callsOf(() => stream.write("lost"));
+  await world.whileDisconnected(() => {
+    world.epoch = "1";
+    delete stream.row.stream_data;
+  });
+  await world.callsOf(() => thread.subscribe(() => {}));
+  assert.deepEqual(textsOf(thread), [""]);
+});
