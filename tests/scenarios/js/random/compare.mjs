@@ -7,6 +7,15 @@ import { homeOf, LIVE_ROOM } from "./world.mjs";
 
 /** The storage keeps this many messages of a chat. */
 const STORED_COUNT = 50;
+/** The server looks for a thread's repliers in this many of its newest replies. */
+const REPLIERS_WINDOW_COUNT = 10;
+
+/** Returns a copy of a screen in which long threads have only their last replier. */
+export function dropEarlierRepliers(screen) {
+  const cut = (_, value) =>
+    value?.replyCount > REPLIERS_WINDOW_COUNT ? { ...value, repliers: value.repliers.slice(0, 1) } : value;
+  return JSON.parse(JSON.stringify(screen, cut));
+}
 
 /** Yields the fields in which two objects differ. */
 export function* compareFields(place, actual, expected) {

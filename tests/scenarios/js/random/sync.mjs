@@ -2,7 +2,7 @@
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 import { api } from "../setup.mjs";
 import { bot } from "./bot.mjs";
-import { compareScreens, findUnstored } from "./compare.mjs";
+import { compareScreens, dropEarlierRepliers, findUnstored } from "./compare.mjs";
 import { ledger } from "./ledger.mjs";
 import { log } from "./log.mjs";
 import { readNewDevice } from "./new-device.mjs";
@@ -82,15 +82,18 @@ async function refresh(device) {
   return (await device.run("call", { method: "refresh" })) ? [] : ["a read has failed"];
 }
 
-/** chatCount: the number of chats at the top of the list that the device must have. Default: all that its option allows */
-async function checkScreen(device, chatCount = device.chatCount) {
+/**
+ * chatCount: the number of chats at the top of the list that the device must have. Default: all that its option allows
+ * reduce: returns the part of a screen that is compared.
+ */
+async function checkScreen(device, chatCount = device.chatCount, reduce = (screen) => screen) {
   const { screen: fresh, problems } = await getNewDevice(device);
   await device.run("discardFailed");
   const screen = await device.run("describe");
   const options = { chatCount, excused: device.chatsWithLostChanges };
   const findFirstSeq = (chat) => fresh.chats[chat]?.firstSeq ?? fresh.firstSeqs.get(chat);
   const missed = device.page.events.findMissed(allChatsOf(device.uid), findFirstSeq);
-  return [...compareScreens(screen, fresh, options), ...missed, ...problems];
+  return [...compareScreens(reduce(screen), reduce(fresh), options), ...missed, ...problems];
 }
 
 async function checkOfflineStart(device) {
@@ -145,7 +148,7 @@ export async function syncAndCheck(devices) {
   const differences = [];
   const collect = (error) => differences.push(error.message);
   if (!ledger.hasSilentChange) {
-    const check = (device) => checkScreen(device, device.chatCount ? 0 : Infinity);
+    const check = (device) => checkScreen(device, device.chatCount ? 0 : Infinity, dropEarlierRepliers);
     await settle(devices, "screen before refresh()", check).catch(collect);
   }
   ledger.hasSilentChange = false;
