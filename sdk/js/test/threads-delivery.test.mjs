@@ -272,3 +272,20 @@ chatTest("a push beyond the list waits for the unread replies with which the pro
   await world.callsOf(release);
   assert.deepEqual(heard, ["unread", "pushed"]);
 });
+
+chatTest("a reply that is sent again after a reload brings no replies from before the start", async (world, team) => {
+  const [rows] = createThreads(team, 1);
+  const { chat } = await world.reload();
+  world.hold("send");
+  const sent = chat.thread(chat.lastMessage).send("own");
+  sent.catch(() => {});
+  await world.pass();
+  await world.stop();
+  rows.store("old");
+  delete world.answers.send;
+  const release = world.hold("sync");
+  const { heard } = await world.reload({ listens: true });
+  await release();
+  await world.callsOf(() => rows.post("new"));
+  assert.deepEqual(heard, ["new"]);
+});

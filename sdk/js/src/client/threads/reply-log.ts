@@ -104,6 +104,15 @@ export class ReplyLog {
     }
   }
 
+  /** Unlike a push, an own reply may be from before the start, because a new page sends it again. */
+  onAcknowledged(own: Message): void {
+    const afterId = this.#afterId;
+    this.noteOwn(own);
+    if (afterId && isLaterId(own.messageId, afterId)) {
+      this.onPush(own);
+    }
+  }
+
   /** Takes a reply that the server has pushed or acknowledged. */
   onPush(reply: Message): void {
     if (reply.messageSeq === 0) {

@@ -141,8 +141,7 @@ export class ThreadChat extends Chat implements Thread {
   override onAcknowledged(own: Message, isConfirmed: boolean | undefined): void {
     const { threads } = this.parent;
     if (!own.isOfOtherTab) {
-      threads.log.noteOwn(own);
-      threads.log.onPush(own);
+      threads.log.onAcknowledged(own);
       threads.count(this.rootId, withStoredTime(own));
     }
     if (this.isOpen) {
