@@ -115,6 +115,7 @@ def new_entries(state: State) -> Iterator[list[Command]]:
         commands.SendMessage(first, False, "ann", b"in the first again"),
         commands.SendMessage(Thread(chat, 7).channel, False, "bob", b"without a root"),
         commands.MarkThread(first, "bob", read_seq=2),
+        commands.MarkThread(first, "ann", read_seq=0, lowers=True),
         commands.MarkThread(second, "ann", False),
         commands.MarkThread(second, "cat", True),
         commands.UpdateConversation(chat, "bob", commands.CONVERSATION_OP_DELETE, upto_reply_id=1 << 62),

@@ -216,7 +216,7 @@ class Channel:
     root_seq: int = 0
     foreign_seq: int = 0
     # uid -> whether they follow the thread, and their read position.
-    follows: dict[str, tuple[bool, int]] = field(default_factory=dict)
+    follows: dict[str, tuple[bool, int, int]] = field(default_factory=dict)
 
     def replies(self) -> list[Stored]:
         """The replies that a thread still has."""

@@ -57,13 +57,17 @@ class Threads(Calls):
             return Reply(NOT_A_MEMBER)
         if self.unseen_upto(thread, uid) == EVERYTHING:
             return Reply(NOT_FOUND)
-        (is_following, read), last = thread.follows.get(uid, (None, 0)), len(thread.chat) if thread.parent else 0
+        is_following, read, marked_at = thread.follows.get(uid, (None, 0, 0))
+        last = len(thread.chat) if thread.parent else 0
         if command.follows not in (None, is_following):
             self._mark(thread, uid, command.follows, last)
+        elif is_following and command.lowers:
+            if (read, marked_at) != (min(command.read_seq, last), last):
+                self._mark(thread, uid, True, min(command.read_seq, last), last)
         elif is_following and read < min(command.read_seq, last):
-            self._mark(thread, uid, True, min(command.read_seq, last))
+            self._mark(thread, uid, True, min(command.read_seq, last), marked_at)
         return Reply()
 
-    def _mark(self, thread: Channel, uid: str, is_following: bool, read: int) -> None:
-        thread.follows[uid] = is_following, read
+    def _mark(self, thread: Channel, uid: str, is_following: bool, read: int, marked_at: int = 0) -> None:
+        thread.follows[uid] = is_following, read, marked_at
         self.home(thread).thread_marks[uid] += 1

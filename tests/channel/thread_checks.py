@@ -6,6 +6,7 @@ from tests.channel.steps import SYSTEM, UIDS
 from wukong.channel.messages.threads.feeds import fed_threads, logged_replies
 from wukong.channel.messages.threads.follows import Follow, follow_key, read_follow
 from wukong.channel.messages.threads.reply_changes import changed_replies
+from wukong.channel.messages.threads.unread_replies import may_have_unread_replies
 from wukong.channel.messages.views.access import Action, access_of
 from wukong.channel.messages.views.visibility import visibility_of
 from wukong.channel.schema import row_keys
@@ -100,9 +101,10 @@ def _check_view(state: State, model: Model, thread: Channel, uid: str) -> None:
     assert view.mention_seq == max(mentions, default=0), where
     assert view.is_following == bool(mark and mark[0]), where
     if view.is_following and not thread.missing:
-        read = max([mark[1], *(seq for seq in shown if shown[seq].message.from_uid == uid)])
+        read = max([mark[1], *(seq for seq in shown if seq > mark[2] and shown[seq].message.from_uid == uid)])
         unread = [each for seq, each in shown.items() if seq > read and not each.message.flags & ERASED]
         assert view.count_unread(view.read_seq) == sum(uid in each.members for each in unread), where
+        assert not unread or may_have_unread_replies(state, parent.id, uid), where
 
 
 def audit_threads(state: State, model: Model) -> None:

@@ -88,7 +88,7 @@ class ThreadSteps:
 
     def _mark(self, thread: ChannelId, uid: str) -> None:
         follows, read_seq = self._random.choice((None, None, True, False)), self._random.choice((0, 1, 3, 6, 1000))
-        self._do(commands.MarkThread(thread, uid, follows, read_seq))
+        self._do(commands.MarkThread(thread, uid, follows, read_seq, lowers=self._random.random() < 0.3))
 
     def _change_reply(self, thread: ChannelId, uid: str) -> None:
         random, stored = self._random, self._model.channel(thread).chat[-4:]

@@ -60,7 +60,7 @@ def v3_reason_text(code: int) -> str:
 _REFUSALS: dict[int, str] = {
     ReasonCode.SUBSCRIBER_NOT_EXIST: "the sender is not a member of the channel",
     ReasonCode.IN_BLACKLIST: "the sender is on the channel's denylist",
-    ReasonCode.CHANNEL_NOT_EXIST: "the group does not exist",
+    ReasonCode.CHANNEL_NOT_EXIST: "the group, or the root of the thread, does not exist",
     ReasonCode.PAYLOAD_DECODE_ERROR: "the payload is too large or cannot be read",
     ReasonCode.NOT_ALLOW_SEND: "only moderators may post in the channel, or a pre-send hook has refused the message",
     ReasonCode.NOT_IN_WHITELIST: "the channel has an allowlist, and the sender is not on it",

@@ -90,6 +90,7 @@ class Group {
         reply_changes: this.changedReplies.length,
       }),
       ...(this.marksCount > 0 && { thread_marks: this.marksCount }),
+      ...([...this.threads.values()].some((thread) => thread.summary?.unread) && { unread_replies: true }),
       ...(this.isUnlisted && { unlisted: true }),
       ...(this.#leftSeq !== undefined && { last_seq: this.#leftSeq, timestamp: 1, unread: 0, cursor: "" }),
     };
@@ -566,7 +567,7 @@ class World {
     return this.#groups.get(body.channel_id)?.answer(name, body) ?? {};
   }
 
-  #sync({ have = "", chats, channel_id, limit = 1_000, unlisted, replied_after }) {
+  #sync({ have = "", chats, channel_id, limit = 1_000, unlisted, unread, replied_after }) {
     const ids = chats?.map((each) => each.channel_id) ?? (channel_id && [channel_id]);
     const tags = have.match(/.{12}/g) ?? [];
     const entries = [...this.#groups.values()]
@@ -575,8 +576,9 @@ class World {
       .filter((entry) => !replied_after || BigInt(entry.last_reply_id ?? 0) > BigInt(replied_after))
       .sort((a, b) => Number(b.message?.message_idstr ?? 0) - Number(a.message?.message_idstr ?? 0));
     const all = entries.filter((entry) => !entry.unlisted);
-    const listed = [...all.slice(0, limit), ...entries.filter((entry) => unlisted && entry.unlisted && entry.message)];
-    const beyond = all.slice(limit);
+    const isListed = (entry, index) => index < limit || (unread === "all" && entry.unread_replies);
+    const listed = [...all.filter(isListed), ...entries.filter((entry) => unlisted && entry.unlisted && entry.message)];
+    const beyond = all.filter((entry, index) => !isListed(entry, index));
     const changed = listed.filter((entry) => !tags.includes(entry.tag));
     const countUnread = (some) => some.reduce((sum, entry) => sum + (entry.muted ? 0 : entry.unread), 0);
     return {

@@ -266,7 +266,8 @@ chatTest("a push beyond the list waits for the unread replies with which the pro
   world.group("newer").fill(1, "ann");
   world.group("newer").state.read_seq = 1;
   const { promise: released, resolve: release } = Promise.withResolvers();
-  world.answers.sync = (answer, body) => (body.replied_after ? released.then(() => answer) : answer);
+  world.pageCount = 1;
+  world.answers.sync = (answer, body) => (body.channel_id ? released.then(() => answer) : answer);
   const { heard } = await world.start({ listens: true, start: "unread", chatCount: 1 });
   await world.callsOf(() => thread.post("pushed"));
   await world.callsOf(release);

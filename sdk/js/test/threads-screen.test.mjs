@@ -164,7 +164,7 @@ chatTest("a thread's id leads back to its chat, whatever characters that has", a
   ]) {
     const thread = client.chat(id, type).thread({ messageId: "77" });
     assert.equal(client.chat(thread.id, THREAD).parent, client.chat(id, type));
-    assert.throws(() => thread.thread({ messageId: "78" }), /only groups and one-to-one chats/);
+    assert.throws(() => thread.thread({ messageId: "78" }), /replies have none/);
   }
   assert.equal(client.chat("lunch", 2).thread({ messageId: "77" }).id, "t1/2/77/bHVuY2g");
   assert.throws(() => client.chat("bob").thread({ messageId: "" }), /await send\(\) first/);
@@ -299,4 +299,51 @@ chatTest("a closed thread keeps no text of a stream, which a restore may take ba
   });
   await world.callsOf(() => thread.subscribe(() => {}));
   assert.deepEqual(textsOf(thread), [""]);
+});
+
+chatTest("a closed thread is marked as read up to its last reply", async (world, team) => {
+  const [listed, other] = team.fill(2, "ann").map((root) => team.thread(root));
+  listed.fill(2);
+  other.fill(3);
+  const { client, chat } = await world.start();
+  await chat.thread(chat.lastMessage).markRead();
+  await world.callsOf(() => client.unreadThreads);
+  await client.unreadThreads[0].thread.markRead();
+  assert.deepEqual([listed.state.read_seq, other.state.read_seq, unreadOf(client)], [2, 3, []]);
+});
+
+chatTest("a chat whose threads are all read costs no call, until a reply comes", async (world, team) => {
+  const [early, late] = [team, world.group("other")].map((group) => group.thread(group.store("root")));
+  early.store("own", "ann");
+  late.store("own", "ann");
+  const { client } = await world.start();
+  early.post("before the program asks");
+  await world.pass();
+  assert.deepEqual(await world.callsOf(() => client.unreadThreads), ["threads"]);
+  late.post("afterwards");
+  await world.pass();
+  assert.equal(client.unreadThreads.length, 2);
+});
+
+chatTest("a running device shows as many unread threads of a chat as a new one", async (world, team) => {
+  const threads = team.fill(130, "ann").map((root) => team.thread(root));
+  const running = await world.start();
+  unreadOf(running.client);
+  for (const thread of threads) {
+    thread.post("reply");
+    await world.pass(100);
+  }
+  const fresh = await world.start();
+  await world.callsOf(() => fresh.client.unreadThreads);
+  assert.deepEqual([unreadOf(running.client), fresh.client.unreadThreads.length], [unreadOf(fresh.client), 100]);
+});
+
+chatTest("a thread passes changes of its root to its chat, and refuses those of the list", async (world, team) => {
+  team.thread(team.store("root")).fill(1);
+  const { chat } = await world.start({ isOpen: true });
+  const { thread } = open(chat);
+  await world.callsOf(() => thread.react(thread.root, "x"));
+  assert.equal(world.calls.find((each) => each.name === "react").thread_root_message_id, undefined);
+  await assert.rejects(thread.setMuted(true), /change its parent, or unfollow it/);
+  assert.throws(() => chat.thread(thread.messages[0]), /replies have none/);
 });

@@ -7,6 +7,7 @@ from tests.api.threads.calls import list_threads, new_root, reply, root_ids, tex
 from tests.api.user_calls.users import User
 from wukong.api.user_calls.threads import thread_list
 from wukong.channel.commands import ForgetUser
+from wukong.channel.messages.threads import unread_replies
 from wukong.channel.schema import row_keys
 
 
@@ -63,7 +64,39 @@ async def test_recalled_and_blocked_replies_are_not_unread(api):
     assert (summary["reply_count"], summary["unread"], summary["repliers"]) == (2, 1, ["c"])
     await User(api, "a", grants=["block"]).call("block", uid="c")
     [summary] = await list_threads(api, "a")
-    assert (summary["unread"], summary["mention_seq"]) == (0, 0)
+    assert (summary["unread"], summary["mention_seq"], summary["repliers"]) == (0, 0, [])
+
+
+async def test_replies_before_an_own_one_can_become_unread_again_until_the_next_own_one(api):
+    await create_group(api, "a", "b")
+    thread, user = await new_root(api), User(api)
+    for uid in "aab":
+        await reply(api, thread, from_uid=uid)
+    await user.call("unread", **thread, seq=0)
+    assert await unread_counts(api, "b") == [2]
+    await user.call("read", **thread, seq=1)
+    assert await unread_counts(api, "b") == [1]
+    await reply(api, thread, from_uid="b")
+    assert await unread_counts(api, "b") == [0]
+
+
+async def test_an_entry_says_whether_replies_may_be_unread_which_lists_its_chat_as_unread(api, monkeypatch):
+    async def flags():
+        return [each.get("unread_replies") for each in (await user.call("sync", unread="only"))["chats"]]
+
+    await create_group(api, "a", "b")
+    thread, other, user = await new_root(api), await new_root(api), User(api)
+    await user.in_group("read")
+    await reply(api, thread, from_uid="b")
+    await reply(api, other, from_uid="a")
+    assert await flags() == []
+    await reply(api, thread, from_uid="a")
+    assert await flags() == [True]
+    await user.call("read", **thread)
+    assert await flags() == []
+    await user.call("follow", **other)
+    monkeypatch.setattr(unread_replies, "MARKS_LIMIT_COUNT", 1)
+    assert await flags() == [True]
 
 
 @pytest.mark.parametrize("few_marks_count", [2, 100])

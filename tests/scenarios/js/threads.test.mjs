@@ -121,6 +121,49 @@ scenario("two users talk in a thread of their chat, and the root's author follow
   assert.deepEqual([thread.summary.replyCount, thread.messages[0].reactions], [2, [{ uid: ann, emoji: "👍" }]]);
 });
 
+scenario("replies that came while an own one waited stay unread on all devices", WAYS, async (given) => {
+  const { ann, ben, team, logIn, teamOf } = given;
+  const [first, second] = [await startThread(team, ann), await startThread(team, ann)];
+  const client = await logIn(ben);
+  const threads = [first, second].map((each) => teamOf(client).thread({ messageId: each.thread_root_message_id }));
+  await open(threads[0]);
+  cut(client);
+  const sent = threads.map((thread) => thread.send("written offline"));
+  for (const thread of [first, second]) {
+    await reply(team, thread, ann, { type: 1, content: "@ben", mention: { uids: [ben] } });
+  }
+  client.network.isCut = false;
+  client.reconnect();
+  await Promise.all(sent);
+  const phone = await logIn(ben, { unreadOnly: true });
+  await teamOf(phone).markRead({ messageSeq: 2 });
+  const describe = (device) => device.unreadThreads.map(({ unread, isMentioned }) => `${unread} ${isMentioned}`).join();
+  await until(() => [client, phone].every((device) => describe(device) === "1 true,1 true"));
+  const fresh = await logIn(ben, { unreadOnly: true });
+  await until(() => describe(fresh) === "1 true,1 true");
+  await Promise.all(threads.map((thread) => thread.markRead()));
+  await until(() => describe(fresh) === "");
+});
+
+scenario("a program that was removed gets the replies that it had not finished", WAYS, async (given) => {
+  const { ann, ben, team, create, logIn } = given;
+  const thread = await startThread(team, ann);
+  const heard = [];
+  const first = await logIn(ben);
+  first.on("message", (message) => heard.push(message));
+  await reply(team, thread, ann, "done");
+  await reply(team, thread, ann, "unfinished");
+  await until(() => heard.length === 2);
+  first.stop();
+  await reply(team, thread, ann, "missed");
+  await api.channelSubscriberRemove({ ...team, subscribers: [ben] });
+  await reply(team, thread, ann, "absent");
+  const resumed = await create(ben, { positions: { ...first.positions, [`13:${heard[0].channelId}`]: 1 } });
+  resumed.on("message", (message) => heard.push(message));
+  await untilSynced(resumed, () => resumed.start());
+  assert.deepEqual(texts(heard), ["done", "unfinished", "unfinished", "missed"]);
+});
+
 scenario("a moderator finds a reply in the search and the reports of its chat, and recalls it", WAYS, async (given) => {
   const { ann, ben, team, logIn, teamOf } = given;
   await api.channelModeratorAdd({ ...team, uids: [ann] });

@@ -31,8 +31,10 @@ def mark_thread(state: State, command: MarkThread) -> Reply:
     new = old = read_follow(state, parent_part, thread.root_id, uid)
     if command.follows is not None and (old is None or old.is_on != command.follows):
         new = Follow(command.follows, access.last_seq)
+    elif old is not None and old.is_on and command.lowers:
+        new = Follow(True, min(command.read_seq, access.last_seq), access.last_seq)
     elif old is not None and old.is_on:
-        new = Follow(True, max(old.read_seq, min(command.read_seq, access.last_seq)))
+        new = Follow(True, max(old.read_seq, min(command.read_seq, access.last_seq)), old.marked_at_seq)
     if new is not None and new != old:
         put_follow(state, parent_part, thread.root_id, uid, new)
         announce_chat_change(state, thread.parent, [uid])

@@ -9,7 +9,7 @@ export const REASONS: Record<number, string> = {
   2: "the login was refused",
   3: "not a member of this group",
   4: "on the deny list",
-  5: "the group does not exist",
+  5: "the group, or the root of the thread, does not exist",
   9: "the message is too large",
   11: "not allowed",
   13: "not on the allow list",

@@ -21,6 +21,7 @@ class SetChatFields(ChatFields, kw_only=True):
     deleted: Switch = None
 
     def __post_init__(self) -> None:
+        refuse_if(bool(self.thread_root_message_id), "a thread is not in the chat list; to silence it, use `unfollow`")
         refuse_if(
             not requested_switches(self) and not self.deleted,
             f"specify at least one of {', '.join(CHAT_SWITCHES)} or deleted",
@@ -39,8 +40,14 @@ async def read(call: Call, fields: MarkFields) -> Ok:
     return OK
 
 
-async def unread(call: Call, fields: ChatFields) -> Ok:
-    await call.chats.conversations.mark(call.channel_of(fields), call.actor, MARK_UNREAD)
+async def unread(call: Call, fields: MarkFields) -> Ok:
+    refuse_if_restored(call.slots, None if fields.epoch is None else read_decimal(fields.epoch, "epoch"))
+    channel, conversations = call.channel_of(fields), call.chats.conversations
+    if fields.thread_root_message_id:
+        refuse_if(fields.seq is None, "in a thread, specify `seq`: the replies after it become unread")
+        await conversations.mark_thread(channel, call.actor, seq=fields.seq, lowers=True)
+    else:
+        await conversations.mark(channel, call.actor, MARK_UNREAD)
     return OK
 
 

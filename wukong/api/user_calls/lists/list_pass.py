@@ -7,6 +7,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 
 from wukong.api.user_calls.lists.entries import PREFIX_BYTES, TAG_BYTES, Entries, TaggedRows
+from wukong.channel.messages.threads.unread_replies import may_have_unread_replies
 from wukong.channel.messages.views.access import Access
 from wukong.channel.schema.ids import ChannelId
 from wukong.constants import PERSON
@@ -126,6 +127,8 @@ class ListPass:
             is_unread = is_unread or unread_count > 0
             badge_count = 0 if row.is_muted else unread_count
             self.unread_count += badge_count
+        if selection is not None and selection.unread and row.thread_marks and not is_unread:
+            is_unread = may_have_unread_replies(view.state, view.channel, view.uid)
         reply_id = view.last_reply_id if head.reply_id and selection is not None else 0
         if selection is not None and selection.replied_after is not None and reply_id <= selection.replied_after:
             self._leave_out(known_tag, 0)

@@ -34,7 +34,7 @@ class ThreadShape(msgspec.Struct, gc=False):
     last_reply_seq: Annotated[int, "Seq of the newest reply in the thread"]
     last_reply_id: Annotated[str, "Id of the newest reply"]
     timestamp: Annotated[int, "Time of the newest reply, in unix seconds"]
-    repliers: Annotated[list[str], "Up to three authors of the ten newest replies, newest first"]
+    repliers: Annotated[list[str], "Up to three authors of the ten newest replies, newest first, unless blocked"]
     following: Annotated[bool, "Whether the user follows the thread"]
     read_seq: Annotated[int, "Seq up to which a follower has read"]
     unread: Annotated[int, "Number of a follower's unread replies; 0 for other users"]
@@ -101,7 +101,10 @@ class ChatThreads:
             head=head,
         )
         system_uid, read_seq = view.state.settings.system_uid, view.read_seq if view.is_following else last
-        authors = (each.from_uid for each in reversed(newest) if not each.flags & ERASED)
+        shown = [each for each in reversed(newest) if not each.flags & ERASED]
+        authors = dict.fromkeys(each.from_uid for each in shown if each.from_uid != system_uid)
+        # Only the call `unread` leaves own replies after the read position.
+        own_count = sum(each.from_uid == view.uid and each.message_seq > read_seq for each in shown)
         summary = ThreadShape(
             root_message_id=str(root_id),
             root_message_seq=head.root_seq,
@@ -109,10 +112,10 @@ class ChatThreads:
             last_reply_seq=last,
             last_reply_id=str(head.reply_id),
             timestamp=head.last_ts,
-            repliers=[uid for uid in dict.fromkeys(authors) if uid != system_uid][:REPLIERS_LIMIT_COUNT],
+            repliers=[uid for uid in authors if not (view.is_blocked and view.is_blocked(uid))][:REPLIERS_LIMIT_COUNT],
             following=view.is_following,
             read_seq=read_seq,
-            unread=view.count_unread(read_seq),
+            unread=max(view.count_unread(read_seq) - own_count, 0),
             mention_seq=view.mention_seq if view.is_following else 0,
         )
         if preview_bytes is not None:

@@ -15,6 +15,8 @@ class Follow(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     is_on: bool
     read_seq: int = 0
+    marked_at_seq: int = 0
+    """The last reply when the user last lowered `read_seq`. Their own replies up to it don't mark others as read."""
 
 
 _UNMARKED: Final = Follow(False)

@@ -9,6 +9,7 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
+from wukong.channel.members.periods import second_of_id
 from wukong.channel.messages.messages import messages_between
 from wukong.channel.schema.rows import Head, Interval, UserRow
 from wukong.channel.state import State
@@ -28,9 +29,11 @@ def head_in_thread(head: Head, parent: Head) -> Head:
 def row_in_thread(state: State, part: bytes, head: Head, root_id: int, row: UserRow, *, is_member: bool) -> UserRow:
     """The row that a present or former member would have in a thread, without a read position."""
     seq_at = partial(_seq_at, state, part, head, root_id)
-    # The time 0 leaves former members nothing to fetch here, because they catch up through the parent.
     periods = tuple(
-        replace(each, from_seq=seq_at(each.from_id), until_seq=seq_at(each.until_id), last_ts=0) for each in row.periods
+        replace(
+            each, from_seq=seq_at(each.from_id), until_seq=seq_at(each.until_id), last_ts=second_of_id(each.reply_id)
+        )
+        for each in row.periods
     )
     spans = [(each.from_seq, each.until_seq) for each in periods]
     new = UserRow(deleted_seq=seq_at(row.deleted_id), is_moderator=row.is_moderator, periods=periods)

@@ -134,7 +134,7 @@ export declare class Chat {
     /** Tells the others that the user is typing. Call it at every keystroke; it sends at most one command in 3 seconds. */
     sendTyping(): void;
     /** Returns the thread of a stored message, always as the same object. Its first reply creates it on the server. */
-    thread({ messageId }: StoredMessage): Thread;
+    thread(root: StoredMessage): Thread;
     /** Returns a page of the chat's threads that have replies. */
     listThreads(filters?: ThreadFilters): Promise<ThreadPage>;
     /** The answers that bots are working on, oldest first. In a large chat, only those to the user's own questions. */

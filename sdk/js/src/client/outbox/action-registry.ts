@@ -331,7 +331,7 @@ export class ActionRegistry {
 
   /** Sending moves the read position, also past the messages that came while this one waited. */
   #keepOthersUnread(item: MessageItem, { messageSeq }: Sent): void {
-    if (!item.chat?.mayHaveEntry || !item.isLate || item.error) {
+    if (!item.chat || item.chat.isLive || !item.isLate || item.error) {
       return;
     }
     const { channelId, channelType, seenSeq, seen } = item.action;

@@ -53,9 +53,12 @@ export async function callChange(context: Context, item: ChangeItem, isWanted: (
   const { calls } = context;
   const { action, chat } = item;
   const { name, body } = action;
-  if (action.belowSeq !== undefined && !(await findUnseen(context, item))) {
+  const skipped = action.belowSeq === undefined ? undefined : await findUnseen(context, item);
+  if (action.belowSeq !== undefined && !skipped) {
     return false;
   }
+  // A thread has no mark, so its read position returns to what the user has seen.
+  const position = skipped && chat.parent && { seq: Math.min(action.seenSeq ?? Infinity, skipped.unseenSeq - 1) };
   // A deletion covers all messages of the chat.
   const unseen = body.deleted && item.isLate && (await findUnseen(context, item));
   if (unseen && unseen.first_seq > (action.seenSeq || Infinity)) {
@@ -77,7 +80,7 @@ export async function callChange(context: Context, item: ChangeItem, isWanted: (
   }
   // An earlier attempt, also by another tab, may have been stored before the user was muted.
   const repeat = ["react", "pin", "unpin"].includes(name) && { may_be_repeat: true };
-  await calls.call(name, { ...chat.fields, ...body, ...exact, ...repeat, ...(needsEpoch && { epoch }) });
+  await calls.call(name, { ...chat.fields, ...body, ...position, ...exact, ...repeat, ...(needsEpoch && { epoch }) });
   return true;
 }
 
@@ -88,8 +91,11 @@ async function readExactEdit({ calls }: Context, { action, chat }: ChangeItem, s
   return stored ? { payload: replaceWords(stored, decode(action.body.payload ?? "").content) } : {};
 }
 
-/** Returns a page of the history with a message that another user wrote after the action, if there is one. */
-async function findUnseen({ calls, connection }: Context, item: ChangeItem): Promise<HistoryAnswer | undefined> {
+/** Returns a page of the history with a message that another user wrote after the action, and that message's seq. */
+async function findUnseen(
+  { calls, connection }: Context,
+  item: ChangeItem,
+): Promise<(HistoryAnswer & { unseenSeq: number }) | undefined> {
   const { seenSeq, seen, belowSeq, createdAtMs, unseenSinceMs = createdAtMs } = item.action;
   const createdAt = connection.now - Math.ceil((Date.now() - unseenSinceMs) / 1000);
   for (let below = belowSeq; ;) {
@@ -108,8 +114,9 @@ async function findUnseen({ calls, connection }: Context, item: ChangeItem): Pro
       }
       return row.message_seq > seenSeq || (isRestored && row.timestamp > seen.timestamp);
     });
-    if (later.some((row) => row.from_uid !== connection.uid && !row.header.sync_once && !row.revoke)) {
-      return page;
+    const unseen = later.find((row) => row.from_uid !== connection.uid && !row.header.sync_once && !row.revoke);
+    if (unseen) {
+      return { ...page, unseenSeq: unseen.message_seq };
     }
     below = page.messages[0]?.message_seq;
     if (!page.more || !below || later.length < page.messages.length) {

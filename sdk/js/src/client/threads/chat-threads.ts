@@ -55,6 +55,8 @@ export class ChatThreads<Thread extends ActiveThread> {
   #entry: Entry | undefined;
   /** When the last complete read of the unread threads began. */
   #unreadAt = 0;
+  /** The last reply that came while the program had not asked for the unread threads. */
+  #untrackedId = "0";
   /** While summaries are read: the changes of messages that the roots in the answer may lack. */
   #lateChanges: IsChanged[] | undefined;
   #shown = new WeakMap<ThreadShape, { changes: ChangedEntry | undefined; summary: ThreadSummary }>();
@@ -78,10 +80,6 @@ export class ChatThreads<Thread extends ActiveThread> {
 
   get active(): Thread[] {
     return [...this.#active.values()];
-  }
-
-  findActive(rootId: string): Thread | undefined {
-    return this.#active.get(rootId);
   }
 
   thread(rootId: string): Thread {
@@ -132,30 +130,38 @@ export class ChatThreads<Thread extends ActiveThread> {
     return root;
   }
 
+  /** Pushes may have brought more than a new device loads, which shows only the latest ones. */
   get unread(): Row<Thread>[] {
-    return this.#entry && this.#chat.isListed
-      ? this.summaries.all.flatMap(([rootId]) => {
-          const summary = this.findSummary(rootId);
-          return summary?.unread ? { ...summary, thread: this.thread(rootId), root: this.findRoot(rootId) } : [];
-        })
-      : [];
+    const shapes = this.#entry && this.#chat.isListed ? this.summaries.all.flatMap(([, { shape }]) => shape ?? []) : [];
+    return shapes
+      .filter((shape) => this.findSummary(shape.root_message_id)?.unread)
+      .sort((a, b) => (isLaterId(a.last_reply_id, b.last_reply_id) ? -1 : 1))
+      .slice(0, UNREAD_LIMIT_COUNT)
+      .map(this.#toRow);
   }
+
+  readonly #toRow = (shape: ThreadShape): Row<Thread> => {
+    const rootId = shape.root_message_id;
+    const summary = toSummary(shape, this.#changes.get(rootId));
+    return { ...summary, thread: this.thread(rootId), root: this.findRoot(rootId, shape.root) };
+  };
 
   async list({ following, unread, cursor }: BodyInChat<"threads">): Promise<{ threads: Row<Thread>[]; next: string }> {
     const body = this.#chat.toBody<"threads">({ following, unread, cursor, preview_bytes: ROOT_BYTES });
     const { threads, next } = await this.#context.calls.call("threads", body);
-    const rows = threads.map((shape) => {
-      const rootId = shape.root_message_id;
-      const summary = toSummary(shape, this.#changes.get(rootId));
-      return { ...summary, thread: this.thread(rootId), root: this.findRoot(rootId, shape.root) };
-    });
-    return { threads: rows, next };
+    await this.#chat.keyed.load(threads.flatMap(({ root }) => (root ? this.#toRoot(root) : [])));
+    return { threads: threads.map(this.#toRow), next };
   }
 
-  /** Resolves to 0 if the thread has no replies. */
-  async readRootSeq(rootId: string): Promise<number> {
+  /** Resolves to a thread's summary, if it has replies. Without a connection, a stale one will do. */
+  async readShape(rootId: string): Promise<ThreadShape | undefined> {
+    const known = this.summaries.find(rootId)?.shape;
+    // A summary that was made from pushes lacks the seq of its root.
+    if (known && (!this.#context.background.isRunning || (known.root_message_seq && this.isCurrent(rootId)))) {
+      return known;
+    }
     const body = this.#chat.toBody<"threads">({ roots: [rootId], preview_bytes: 0 });
-    return (await this.#context.calls.call("threads", body)).threads[0]?.root_message_seq ?? 0;
+    return (await this.#context.calls.call("threads", body)).threads[0];
   }
 
   // -- events
@@ -243,6 +249,7 @@ export class ChatThreads<Thread extends ActiveThread> {
       // The entry has made the summary stale.
       return;
     }
+    this.#untrackedId = list.tracksUnreadThreads ? this.#untrackedId : reply.messageId;
     if (!(this.#chat.isOpen || this.#active.size > 0 || list.tracksUnreadThreads)) {
       this.markStale();
       return;
@@ -250,8 +257,11 @@ export class ChatThreads<Thread extends ActiveThread> {
     const isOwn = reply.fromUid === connection.uid;
     // No summary shows whether the user has followed a thread before its first reply.
     const mayFollow = reply.messageSeq === 1 && !isOwn && (!entry || Boolean(entry.thread_marks));
-    const isPlain = !mayFollow && !mayMention(reply.content, connection.uid) && this.#chat.view.isShown(reply);
-    this.summaries.onReply(rootId, reply, isOwn, isPlain);
+    if (this.#chat.view.isShown(reply)) {
+      this.summaries.onReply(rootId, reply, isOwn, !mayFollow && !mayMention(reply.content, connection.uid));
+    } else {
+      this.summaries.markStale(rootId);
+    }
     this.#chat.render();
     if (this.#findStale().length > 0) {
       void this.#chat.waitForTurn().then(this.syncSummaries);
@@ -330,7 +340,9 @@ export class ChatThreads<Thread extends ActiveThread> {
   }
 
   get #lacksUnread(): boolean {
-    return this.#tracksUnread && this.#unreadAt < this.summaries.staleAt;
+    const { unread_replies: mayHaveSome, last_reply_id: lastId = "0" } = this.#entry ?? {};
+    const isStale = this.#tracksUnread && this.#unreadAt < this.summaries.staleAt;
+    return isStale && (mayHaveSome || isLaterId(this.#untrackedId, lastId));
   }
 
   /** Returns the roots whose summaries the program needs, each with its seq, or with "root" if it needs the root too. */

@@ -82,9 +82,9 @@ export class ReplyLog {
     return this.#lacksUnread || this.#backlog.size > 0 || this.#held.size > 0 || this.#lacksKnown;
   }
 
-  onEntry({ last_reply_id: lastId = "0", thread_marks: marks }: Entry): void {
+  onEntry({ last_reply_id: lastId = "0", unread_replies: mayHaveUnread }: Entry): void {
     this.#lastId = pickLaterId(this.#lastId, lastId);
-    this.#lacksUnread ||= this.#context.list.entries.start.startsUnread && !this.#position && Boolean(marks);
+    this.#lacksUnread ||= this.#context.list.entries.start.startsUnread && !this.#position && Boolean(mayHaveUnread);
   }
 
   /** The user has logged out, or the server was installed anew. */
@@ -284,7 +284,8 @@ export class ReplyLog {
   /** Reads one page of a thread. The replies after the position are left to the call `replies`. */
   async #readBacklog(rootId: string, above: number, untilId: string): Promise<void> {
     const fields = { thread_root_message_id: rootId, above, as_member: 1, counts: 0, limit: PAGE_COUNT } as const;
-    const page = await this.#context.background.read("history", this.#chat.toBody<"history">(fields));
+    // It overtakes the search for unread threads in other chats, which may take a minute.
+    const page = await this.#context.background.read("history", this.#chat.toBody<"history">(fields), true);
     const rows = page.messages.filter((row) => !isLaterId(row.message_idstr, untilId));
     for (const reply of await this.#addOriginals(rows.map((row) => toMessage(row, this.#chat)))) {
       this.#backlog.set(rootId, reply.messageSeq);

@@ -48,6 +48,13 @@ export class ThreadChat extends Chat implements Thread {
     return this.change({ name: "unfollow", body: {} });
   }
 
+  /** A closed thread has no messages, so its summary names the last reply. */
+  override async markRead(message?: Pick<Message, "messageSeq">): Promise<void> {
+    const isKnown = message || this.isOpen;
+    const lastSeq = isKnown ? 0 : ((await this.parent.threads.readShape(this.rootId))?.last_reply_seq ?? 0);
+    await super.markRead(lastSeq ? { messageSeq: lastSeq } : message);
+  }
+
   /** Does nothing, because threads have no command messages. */
   override sendTyping(): void {}
 
@@ -55,6 +62,12 @@ export class ThreadChat extends Chat implements Thread {
 
   override get fields(): ChatFields {
     return { ...this.parent.fields, thread_root_message_id: this.rootId };
+  }
+
+  override change(change: Change): Promise<void> {
+    return change.name === "set_chat" || change.name === "unread"
+      ? Promise.reject(new TypeError("a thread is not in the chat list: change its parent, or unfollow it"))
+      : super.change(change);
   }
 
   override get isListed(): boolean {

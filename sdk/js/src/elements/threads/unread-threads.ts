@@ -20,7 +20,12 @@ export function drawUnreadThreads(context: Context): Child {
   return h(
     "div.unread-threads",
     {},
-    h("p.line", { "aria-hidden": true }, h("strong.clipped", {}, label), h("small", {}, `${rows.length}`)),
+    h(
+      "p.line",
+      { "aria-hidden": true },
+      h("strong.clipped", {}, label),
+      h("small", {}, rows.length > 99 ? "99+" : `${rows.length}`),
+    ),
     h(
       "ul",
       { "aria-label": label, onkeydown },
