@@ -347,3 +347,26 @@ chatTest("a thread passes changes of its root to its chat, and refuses those of 
   await assert.rejects(thread.setMuted(true), /change its parent, or unfollow it/);
   assert.throws(() => chat.thread(thread.messages[0]), /replies have none/);
 });
+
+chatTest(
+  "a refused thread is read again if its chat notices a loss just after the user's return",
+  async (world, team, { mock }) => {
+    mock.method(console, "warn", () => {});
+    team.thread(team.store("root")).fill(1);
+    const { chat } = await world.start({ isOpen: true });
+    const { thread } = open(chat);
+    team.isListed = false;
+    await world.callsOf(() => team.leave());
+    world.errors = [];
+    team.store("lost");
+    world.answers.sync = (answer) => {
+      delete world.answers.sync;
+      team.rows.pop();
+      team.store("new");
+      return answer;
+    };
+    team.isListed = true;
+    await world.callsOf(() => team.rejoin());
+    assert.deepEqual([textsOf(thread), thread.error], [["1"], undefined]);
+  },
+);

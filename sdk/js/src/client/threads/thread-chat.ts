@@ -130,6 +130,8 @@ export class ThreadChat extends Chat implements Thread {
     this.store.forgetPosition();
     this.streams.clear();
     this.keys.clear();
+    // A refused thread would count as loaded.
+    this.forgetRefusal();
   }
 
   /** Only an open chat is sure to have its entry, from which the thread takes its rules and learns of changes. */
