@@ -87,6 +87,7 @@ class Group {
       ...(this.#absences.length > 0 && { absences: this.#absences }),
       ...(this.replies.length > 0 && {
         last_reply_id: this.#sentReplies.at(-1)?.message_idstr,
+        absent_reply_id: this.replies.at(-1).isAbsent ? this.replies.at(-1).message_idstr : undefined,
         reply_changes: this.changedReplies.length,
       }),
       ...(this.marksCount > 0 && { thread_marks: this.marksCount }),

@@ -370,3 +370,34 @@ chatTest(
     assert.deepEqual([textsOf(thread), thread.error], [["1"], undefined]);
   },
 );
+
+chatTest("the summaries count the replies from an absence that began and ended while offline", async (world, team) => {
+  const rows = team.thread(team.store("root"));
+  rows.fill(1);
+  const { chat } = await world.start({ isOpen: true });
+  await world.whileDisconnected(() => [team.leave(), rows.fill(2), team.rejoin()]);
+  assert.deepEqual(countsOf(chat), [3]);
+});
+
+chatTest(
+  "the first thread that a user joins on another device becomes unread without a new entry",
+  async (world, team) => {
+    const rows = team.thread(team.store("root"));
+    rows.fill(1);
+    const { client } = await world.start();
+    unreadOf(client);
+    await world.callsOf(() => [rows.post("own", "ann"), rows.post("answer")]);
+    assert.deepEqual(unreadOf(client), [["root", 1]]);
+  },
+);
+
+chatTest("an open thread keeps its root when the chat returns to its newest messages", async (world, team) => {
+  const [root] = team.fill(20);
+  team.thread(root).fill(1);
+  const { chat } = await world.start({ isOpen: true, pageCount: 2 });
+  await chat.jumpTo({ messageSeq: 1 });
+  const { thread } = open(chat);
+  await world.pass();
+  await world.callsOf(() => chat.jumpToEnd());
+  assert.equal(thread.root?.text, "1");
+});

@@ -39,6 +39,17 @@ async def test_a_member_reads_the_replies_of_an_absence_but_they_are_not_unread(
     assert (summary["reply_count"], summary["unread"]) == (4, 2)
 
 
+async def test_an_entry_names_a_reply_from_an_absence_unless_the_history_is_hidden(api):
+    await create_group(api, "a", "b")
+    thread = await new_root(api)
+    await set_member(api, "b", is_member=False)
+    absent = await reply(api, thread)
+    await set_member(api, "b", is_member=True)
+    assert [each["absent_reply_id"] for each in await entries(api)] == [absent["message_idstr"]]
+    await api.post("/channel/rules", GROUP | {"history": "joined"})
+    assert [each.get("absent_reply_id") for each in await entries(api)] == [None]
+
+
 async def test_a_former_member_gets_their_replies_for_a_day_and_learns_nothing_later(api):
     await create_group(api, "a")
     thread = await new_root(api)

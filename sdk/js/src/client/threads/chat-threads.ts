@@ -57,6 +57,8 @@ export class ChatThreads<Thread extends ActiveThread> {
   #unreadAt = 0;
   /** The last reply that came while the program had not asked for the unread threads. */
   #untrackedId = "0";
+  /** An own reply makes the user a follower without a hint, so the entry may lack their marks. */
+  #hasReplied = false;
   /** While summaries are read: the changes of messages that the roots in the answer may lack. */
   #lateChanges: IsChanged[] | undefined;
   #shown = new WeakMap<ThreadShape, { changes: ChangedEntry | undefined; summary: ThreadSummary }>();
@@ -249,12 +251,13 @@ export class ChatThreads<Thread extends ActiveThread> {
       // The entry has made the summary stale.
       return;
     }
+    const isOwn = reply.fromUid === connection.uid;
+    this.#hasReplied ||= isOwn;
     this.#untrackedId = list.tracksUnreadThreads ? this.#untrackedId : reply.messageId;
     if (!(this.#chat.isOpen || this.#active.size > 0 || list.tracksUnreadThreads)) {
       this.markStale();
       return;
     }
-    const isOwn = reply.fromUid === connection.uid;
     // No summary shows whether the user has followed a thread before its first reply.
     const mayFollow = reply.messageSeq === 1 && !isOwn && (!entry || Boolean(entry.thread_marks));
     if (this.#chat.view.isShown(reply)) {
@@ -334,9 +337,9 @@ export class ChatThreads<Thread extends ActiveThread> {
     return background.isRunning;
   });
 
-  /** Only a user who has followed a thread has marks. */
   get #tracksUnread(): boolean {
-    return this.#context.list.tracksUnreadThreads && Boolean(this.#entry?.thread_marks);
+    const mayFollow = this.#entry !== undefined && (Boolean(this.#entry.thread_marks) || this.#hasReplied);
+    return this.#context.list.tracksUnreadThreads && mayFollow;
   }
 
   get #lacksUnread(): boolean {
@@ -355,7 +358,8 @@ export class ChatThreads<Thread extends ActiveThread> {
       shape?.unread || (touchedAt > this.#unreadAt && !this.summaries.isCurrent(rootId));
     const unread = this.#tracksUnread ? this.summaries.all.filter((each) => mayBeUnread(...each)) : [];
     for (const rootId of [...unread.map(([id]) => id), ...this.#active.keys()]) {
-      needed.set(rootId, needed.get(rootId) ?? "root");
+      // The chat may drop its own copy of the root at any time.
+      needed.set(rootId, "root");
     }
     return needed;
   }
@@ -410,8 +414,8 @@ export class ChatThreads<Thread extends ActiveThread> {
 
 /** Returns a text that changes whenever a summary may have changed. The chat's changes and deletions reach the roots. */
 function describeThreads(entry: Entry): string {
-  const { last_reply_id, thread_marks, reply_changes, cursor, first_seq, begin_seq } = entry;
+  const { last_reply_id, absent_reply_id, thread_marks, reply_changes, cursor, first_seq, begin_seq } = entry;
   return reply_changes === undefined
     ? ""
-    : [last_reply_id, thread_marks, reply_changes, cursor, first_seq, begin_seq].join();
+    : [last_reply_id, absent_reply_id, thread_marks, reply_changes, cursor, first_seq, begin_seq].join();
 }

@@ -138,6 +138,8 @@ export class ThreadChat extends Chat implements Thread {
   override onOpened(): void {
     this.#closeParent ??= this.parent.subscribe(ignore);
     super.onOpened();
+    // A summary from a page lacks the root.
+    void this.syncEntry();
   }
 
   override onClosed(): void {
