@@ -58,8 +58,10 @@ async function postAsStranger(dice, uid) {
   const chat = strangers[uid].has(sender) ? await chooseChatOrThread(dice, `1:${sender}`, uid) : `1:${sender}`;
   const fields = { ...toFields(chat), ...person(uid), from_uid: sender };
   strangers[uid].add(sender);
+  // A restore or retention may have removed the root of a known thread.
+  const allowLostRoot = (error) => (fields.thread_root_message_id && error.reason === 5) || Promise.reject(error);
   for (let index = 0; index < count; index++) {
-    await api.messageSend({ ...fields, payload: "hello", header: { red_dot: 1 } });
+    await api.messageSend({ ...fields, payload: "hello", header: { red_dot: 1 } }).catch(allowLostRoot);
   }
   return `${count} in ${chat} to ${uid}`;
 }
