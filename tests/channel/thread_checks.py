@@ -56,7 +56,8 @@ def _check_indexes(state: State, parent: Channel, head: Head) -> None:
 
 def _check_catch_up(state: State, model: Model, parent: Channel, uid: str) -> None:
     """A user can fetch exactly the replies that were stored while they were a member."""
-    access, conversation = access_of(state, parent.id, uid), parent.conversations.get(uid, ConversationState())
+    access = access_of(state, parent.id, uid, now_ms=model.now_ms)
+    conversation = parent.conversations.get(uid, ConversationState())
     row = access.row or UserRow()
     assert (row.thread_marks, row.deleted_id) == (parent.thread_marks[uid], conversation.deleted_id), uid
     assert len(conversation.periods) <= MAX_ENDED_PERIODS, "the model never forgets a period"
