@@ -401,3 +401,14 @@ chatTest("an open thread keeps its root when the chat returns to its newest mess
   await world.callsOf(() => chat.jumpToEnd());
   assert.equal(thread.root?.text, "1");
 });
+
+chatTest("a refused thread is read again after a return to a chat that stays outside the list", async (world, team) => {
+  team.thread(team.store("root")).fill(1);
+  const { chat } = await world.start({ isOpen: true });
+  const { thread } = open(chat);
+  team.isListed = false;
+  await world.callsOf(() => team.leave());
+  world.errors = [];
+  await world.callsOf(() => team.rejoin());
+  assert.deepEqual([textsOf(thread), thread.error], [["1"], undefined]);
+});
