@@ -39,7 +39,7 @@ class Threads(Calls):
         self._add_followers(thread, uids, len(thread.chat))
 
     def note_new_mentions(self, channel: Channel, old: Message, payload: bytes) -> None:
-        """Those whom only the new payload of a reply mentions begin to follow, and have not read it."""
+        """Add as followers the users whom only a reply's new payload mentions. That reply is unread for them."""
         if channel.parent is not None and old.message_seq > channel.foreign_seq:
             earlier = old.from_uid, *mention_in(old.payload).get("uids", ())
             uids = [uid for uid in mention_in(payload).get("uids", ()) if uid not in earlier]

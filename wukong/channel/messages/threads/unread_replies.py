@@ -12,7 +12,7 @@ MARKS_LIMIT_COUNT: Final = 32
 
 
 def may_have_unread_replies(state: State, chat: ChannelId, uid: str) -> bool:
-    """False only if the user has read all threads that they follow. With many marks, it doesn't look at them."""
+    """Whether a thread that the user follows in a chat may have unread replies. Always true with many marks."""
     chat_part = channel_part(chat)
     if (root_ids := followed_roots(state, chat_part, uid, MARKS_LIMIT_COUNT)) is None:
         return True

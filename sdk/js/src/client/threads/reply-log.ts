@@ -6,7 +6,6 @@
  * the gap. Ids are not reused, so a rollback needs no rule.
  */
 import type { Entry } from "../answers.js";
-import { lastOf } from "../arrays.js";
 import { writeReplyPosition } from "../chats/positions.js";
 import { BackendError, isNotAccessible } from "../errors.js";
 import { isLaterId, type Message, pickLaterId } from "../message.js";
@@ -292,7 +291,7 @@ export class ReplyLog {
       this.#updates.onDelivered(reply);
       this.#emit(reply);
     }
-    if (!page.more || !lastOf(rows) || rows.length < page.messages.length) {
+    if (!page.more || rows.length === 0 || rows.length < page.messages.length) {
       this.#backlog.delete(rootId);
     }
   }
